@@ -9,6 +9,12 @@ use crate::error::AdminError;
 use crate::refusal::Refusal;
 
 impl Admin {
+    /// Lets these calls remove the last permission or user. After that, everyone who can connect may do everything.
+    #[must_use]
+    pub fn may_open_cluster(self, may_open: bool) -> Self {
+        Self { may_open, ..self }
+    }
+
     /// Returns the names of all users with a password, and all permissions.
     ///
     /// # Errors
@@ -43,7 +49,7 @@ impl Admin {
     /// Deletes a user and its permissions.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: there is no such user, or it is the last administrator.
+    /// `INVALID_ARGUMENT`: there is no such user, or it is the last administrator (see [`Admin::may_open_cluster`]).
     pub async fn delete_user(&self, name: impl Into<String>) -> Result<v1::ChangeAccessResponse, AdminError> {
         self.take_away(Change::DeleteUser(name.into())).await
     }
@@ -59,7 +65,8 @@ impl Admin {
     /// Takes operations from a user.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: the user does not have this permission, or it is that of the last administrator.
+    /// `INVALID_ARGUMENT`: the user does not have this permission, or it is that of the last administrator (see
+    /// [`Admin::may_open_cluster`]).
     pub async fn remove_permission(
         &self,
         rule: v1::AccessRule,
@@ -134,7 +141,7 @@ impl Admin {
     /// # Errors
     /// As [`Admin::audit_permissions`].
     pub async fn prepare_permissions(&self) -> Result<v1::ChangeAccessResponse, AdminError> {
-        self.change_mode(Change::AuditIfOff(true)).await
+        self.clone().may_open_cluster(true).change_mode(Change::AuditIfOff(true)).await
     }
 
     /// Ends the audit mode: servers refuse everything that no permission allows.
@@ -195,8 +202,9 @@ impl Admin {
         unknown: &mut bool,
         change: Option<Change>,
     ) -> Result<v1::ChangeAccessResponse, AdminError> {
+        let may_open = self.may_open;
         self.call(unknown, move |mut admin| {
-            let request = v1::ChangeAccessRequest { change: change.clone() };
+            let request = v1::ChangeAccessRequest { change: change.clone(), may_open };
             async move { admin.change_access(request).await }
         })
         .await

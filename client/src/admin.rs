@@ -48,6 +48,7 @@ use crate::services::{AdminService, Attempt};
 pub struct Admin {
     pub(crate) client: Client,
     pub(crate) timeout: Duration,
+    pub(crate) may_open: bool,
 }
 
 /// Time for one attempt. After that the other controllers are asked.
@@ -89,7 +90,7 @@ fn typed<T: 'static>(answer: AnyAnswer) -> T {
 impl Admin {
     pub(crate) fn new(client: Client) -> Self {
         let timeout = client.shared.call_timeout;
-        Self { client, timeout }
+        Self { client, timeout, may_open: false }
     }
 
     /// Sets the deadline of each call, retries included.

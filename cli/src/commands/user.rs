@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use plimsoll_client::ChangeAccessResponse;
+use plimsoll_client::{ChangeAccessResponse, Enforcement};
 use plimsoll_host::Host;
-use plimsoll_proto::access::{Verifier, check_login_name};
+use plimsoll_proto::access::check_login_name;
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
@@ -48,6 +48,9 @@ pub(crate) struct CreateArgs {
 pub(crate) struct DeleteArgs {
     /// Name of the user
     name: String,
+    /// Also if no user and no permission is left; everyone who can connect may then do everything
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -105,16 +108,12 @@ async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let access = changeable(&admin).await?;
     let is_new = !access.users.contains(&args.name);
     if args.change.dry_run {
-        enforcement::tell_plan(&access, args.admin);
+        enforcement::tell_plan(&access, args.admin)?;
     } else {
         let password = match filed {
             Some(password) => password,
             None => password::from_input().await?,
         };
-        // A bad password must not begin the audit mode.
-        Verifier::new(password.expose(), [0; 16])
-            .map_err(|invalid| Failure::new(Code::Failed, invalid.to_string()))?;
-        enforcement::prepare(&admin, &access, args.admin).await?;
         enforcement::tell(&access, &admin.set_user(&args.name, password.expose(), args.admin).await?);
     }
     let kind = if args.admin { "administrator" } else { "user" };
@@ -125,12 +124,13 @@ async fn create(args: CreateArgs, host: &Host) -> Outcome {
         (format!("give {what}"), format!("gave {what}"))
     };
     // Nobody knows the former password.
-    let undo = is_new.then(|| Typed::new("user delete", &[&args.name]));
+    let force = if access.enforcement() == Enforcement::Off { " --force" } else { "" };
+    let undo = is_new.then(|| Typed::new("user delete", &[&args.name]).flags(force));
     Change::new(args.change, would, done).undo_all(undo).print(args.change)
 }
 
 async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
-    let admin = args.connect.connect(host).await?.admin();
+    let admin = args.connect.connect(host).await?.admin().may_open_cluster(args.force);
     let access = changeable(&admin).await?;
     if !users(&access).iter().any(|user| user.name == args.name) {
         let why = format!("user {} does not exist\nlist the users with `plimsoll user list`", args.name);
@@ -138,6 +138,10 @@ async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
     }
     if !args.change.dry_run {
         enforcement::tell(&access, &admin.delete_user(&args.name).await?);
+    } else if users(&access).len() == 1
+        && access.all_rules().iter().all(|rule| rule.user == args.name && !rule.denies)
+    {
+        enforcement::plan_last_removal(&access, args.force)?;
     }
     let what = format!("user {} and its permissions", args.name);
     Change::new(args.change, format!("delete {what}"), format!("deleted {what}")).print(args.change)

@@ -131,6 +131,39 @@ fn a_user_who_watches_the_cluster_learns_no_hidden_name() {
 }
 
 #[test]
+fn the_first_entry_is_enforced_or_refused_and_the_last_goes_only_with_force() {
+    let (cluster, mut server) = secured("first-and-last");
+    let ends = |code, line: &str| cluster.ends(code, "admin", &line.split(' ').collect::<Vec<_>>());
+    let enforcement_is = |word: &str| {
+        let listed = ends(0, "acl list -o json");
+        assert!(listed.contains(&format!("\"enforcement\": \"{word}\"")), "{listed}");
+    };
+    let refused = |line: &str, words: &str| {
+        for line in [format!("{line} --dry-run"), line.to_owned()] {
+            let (code, said) = cluster.run("admin", &line.split(' ').collect::<Vec<_>>());
+            assert!(code != Some(0) && said.contains(words), "{line}: {said}");
+        }
+    };
+    let password = cluster.folder.path("right.txt");
+    refused("acl add --user app --topic secrets --deny all", "--allow admin");
+    refused(&format!("user create app --password-file {password}"), "--allow admin");
+    enforcement_is("off");
+
+    for (first, last) in [
+        ("acl add --user admin --allow admin", "acl remove --user admin --allow admin"),
+        (&format!("user create admin --admin --password-file {password}"), "user delete admin"),
+    ] {
+        let said = ends(0, first);
+        assert!(said.contains(&format!("{last} --force")), "the undo must work: {said}");
+        refused(last, "--force");
+        enforcement_is("on");
+        ends(0, &format!("{last} --force"));
+        enforcement_is("off");
+    }
+    terminate(&mut server);
+}
+
+#[test]
 fn running_clients_go_on_through_audit_and_enforcement_and_learn_why_they_end() {
     let (cluster, mut server) = secured("permissions");
     let password = cluster.folder.path("right.txt");
@@ -142,7 +175,8 @@ fn running_clients_go_on_through_audit_and_enforcement_and_learn_why_they_end() 
     };
     write("before");
 
-    // The first entry makes no administrator, so it begins the audit mode. Every list says so.
+    // Every list tells of the audit mode.
+    cluster.ends(0, "admin", &["acl", "audit"]);
     for arguments in
         [&["user", "create", ZOE, "--password-file", &password][..], &["user", "list"], &["acl", "list"]]
     {

@@ -56,6 +56,9 @@ pub(super) async fn change(
             return Ok(listed(&view.state, permit, is_brief));
         }
         keeps_an_administrator(before, &after, &permit.caller)?;
+        if !request.may_open {
+            opens_nothing(before, &after, &asked)?;
+        }
         if let Asked::SetLogins(change) = &asked {
             keeps_the_login(&after, &permit.caller_under(&after))?;
             if change.dry_run {
@@ -323,6 +326,23 @@ fn keeps_an_administrator(before: &Access, after: &Access, caller: &Caller) -> R
     }))
 }
 
+/// Refuses a change that leaves the cluster open as a side effect.
+fn opens_nothing(before: &Access, after: &Access, asked: &Asked) -> Result<(), ErrorDetail> {
+    if before.is_on() && after.is_off() {
+        return Err(answer::invalid(
+            "this is the last permission, and without it everyone who can connect may do everything; if you want that, add --force",
+        ));
+    }
+    // The command line of version 0.3 sends this by itself, before a first entry that makes no administrator.
+    if matches!(asked, Asked::AuditIfOff(_)) {
+        return Err(answer::invalid(
+            "this would not be enforced; first make yourself an administrator with `plimsoll acl add --user NAME \
+             --allow admin`, or prepare the permissions after `plimsoll acl audit`",
+        ));
+    }
+    Ok(())
+}
+
 /// A name as a shell needs it.
 fn one_word(name: &str) -> String {
     if name.chars().all(|letter| letter.is_alphanumeric() || "._-@".contains(letter)) {
@@ -352,7 +372,7 @@ pub(super) async fn servers_use_tls(shared: &Shared, view: &View) -> Result<(), 
 async fn uses_tls(shared: &Shared, address: &str) -> bool {
     let Ok(channel) = shared.host.network.channel(address, &ChannelOptions::default()) else { return false };
     let mut admin = AdminClient::new(channel);
-    let asked = admin.change_access(v1::ChangeAccessRequest { change: None });
+    let asked = admin.change_access(v1::ChangeAccessRequest::default());
     match shared.host.clock.timeout(ANSWER_MAX, asked).await {
         Ok(Ok(answer)) => answer.into_inner().encrypted,
         Ok(Err(_)) | Err(_) => false,

@@ -78,7 +78,7 @@ impl<'a> Editor<'a> {
 
     async fn ask(&self, change: Option<Change>) -> Result<v1::ChangeAccessResponse, Refused> {
         let asked = self.broker.controllers.call(|mut admin| {
-            let request = v1::ChangeAccessRequest { change: change.clone() };
+            let request = v1::ChangeAccessRequest { change: change.clone(), may_open: false };
             async move { admin.change_access(request).await }
         });
         asked.await.map_err(|detail| match detail.reason() {

@@ -187,6 +187,10 @@ pub struct Access {
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeAccessRequest {
+    /// Allows two changes that leave the cluster open as a side effect: the removal of the last enforced permission, and
+    /// `audit_if_off`.
+    #[prost(bool, tag = "166")]
+    pub may_open: bool,
     #[prost(
         oneof = "change_access_request::Change",
         tags = "1, 2, 3, 4, 160, 161, 162, 163, 164, 165"

@@ -133,7 +133,7 @@ impl Cluster {
     pub(crate) async fn allow(&self, rules: Vec<AccessRule>) {
         let mut admin = self.admin(&self.server());
         for rule in rules {
-            let request = v1::ChangeAccessRequest { change: Some(Change::AddRule(rule)) };
+            let request = v1::ChangeAccessRequest { change: Some(Change::AddRule(rule)), may_open: false };
             admin.change_access(request).await.expect("a server may do it");
         }
     }

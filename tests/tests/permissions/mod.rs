@@ -209,7 +209,7 @@ async fn nobody_turns_permissions_on_without_an_administrator() {
     cluster.create("t").await;
     let add = |user: &str, topic: &str, allow| {
         let added = Change::AddRule(rule(user, topic, "", allow));
-        v1::ChangeAccessRequest { change: Some(added) }
+        v1::ChangeAccessRequest { change: Some(added), may_open: false }
     };
     let mut admin = cluster.admin(&alice);
     // Without users, a certificate is enough for everything.
@@ -219,13 +219,18 @@ async fn nobody_turns_permissions_on_without_an_administrator() {
     for request in [
         add("app", "t", Operation::Produce),
         add("bob", "", Operation::Admin),
-        v1::ChangeAccessRequest { change: Some(with_password) },
+        v1::ChangeAccessRequest { change: Some(with_password), may_open: false },
     ] {
         let refused = admin.change_access(request).await.expect_err("it would lock her out");
         let detail = ErrorDetail::from_status(&refused).expect("typed");
         assert!(detail.message.contains("acl add --user alice --allow admin"), "{}", detail.message);
     }
+    // The command line of version 0.3 sends this before such an entry.
+    let unasked = v1::ChangeAccessRequest { change: Some(Change::AuditIfOff(true)), may_open: false };
+    let refused = admin.change_access(unasked).await.expect_err("nobody has asked for the audit mode");
+    assert!(ErrorDetail::from_status(&refused).expect("typed").message.contains("would not be enforced"));
     let listed = admin.change_access(add("alice", "", Operation::Admin)).await.expect("an administrator");
+    assert_eq!(listed.get_ref().enforcement(), v1::Enforcement::On);
     assert!(listed.get_ref().encrypted && listed.get_ref().rules.len() == 1);
     let mut stranger = cluster.admin(&cluster.client(Some("mallory")));
     let refused =
@@ -241,7 +246,7 @@ async fn a_password_logs_in_until_the_user_gets_another_one() {
     let verifier = |password| {
         let verifier = plimsoll_proto::access::Verifier::new(password, [1; 16]).expect("a good password");
         let user = v1::SetUser { user: Some(verifier.to_wire("app")), admin: true };
-        v1::ChangeAccessRequest { change: Some(Change::SetUser(user)) }
+        v1::ChangeAccessRequest { change: Some(Change::SetUser(user)), may_open: false }
     };
     let mut by_server = cluster.admin(&cluster.server());
     by_server.change_access(verifier("correct horse")).await.expect("a server may");

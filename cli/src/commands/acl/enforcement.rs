@@ -1,7 +1,7 @@
 //! `plimsoll acl audit` and `plimsoll acl enforce`, and the warnings while permissions protect nothing.
 
 use clap::Args;
-use plimsoll_client::{Admin, ChangeAccessResponse, Enforcement, Reason};
+use plimsoll_client::{ChangeAccessResponse, Enforcement};
 use plimsoll_host::Host;
 
 use super::{changeable, denials};
@@ -56,18 +56,6 @@ pub(crate) fn note(access: &ChangeAccessResponse) -> &'static str {
     if of(access) == Enforcement::Audit { NOT_ENFORCED } else { "" }
 }
 
-/// Begins the audit mode before a first entry that makes no administrator. Such an entry could not be enforced.
-pub(crate) async fn prepare(admin: &Admin, before: &ChangeAccessResponse, makes_admin: bool) -> Outcome {
-    if before.enforcement() != Enforcement::Off || makes_admin {
-        return Ok(());
-    }
-    match admin.prepare_permissions().await {
-        // The refusal of the entry names the way that this cluster has.
-        Err(error) if error.reason() != Some(Reason::FeatureDisabled) => Err(error.into()),
-        Ok(_) | Err(_) => Ok(()),
-    }
-}
-
 /// Says if a change has turned the enforcement on or off, or has no effect yet.
 pub(crate) fn tell(before: &ChangeAccessResponse, after: &ChangeAccessResponse) {
     match of(after) {
@@ -80,17 +68,30 @@ pub(crate) fn tell(before: &ChangeAccessResponse, after: &ChangeAccessResponse) 
     }
 }
 
-/// As [`tell`], for the dry run of a new entry.
-pub(crate) fn tell_plan(before: &ChangeAccessResponse, makes_admin: bool) {
+/// As [`tell`], for the dry run of a new entry. Fails if the controllers would refuse it as the first one.
+pub(crate) fn tell_plan(before: &ChangeAccessResponse, makes_admin: bool) -> Outcome {
     match (before.enforcement(), makes_admin) {
         (Enforcement::Off, true) => say(
             "this would enforce permissions at once; for running clients, begin with `plimsoll acl audit`",
         ),
         (Enforcement::Off, false) => {
-            say("this would begin the audit mode, in which permissions are not enforced")
+            let why = "the first entry must make you an administrator\n\
+                       type `plimsoll acl add --user NAME --allow admin`, or prepare the permissions after `plimsoll acl audit`";
+            return Err(Failure::new(Code::Failed, why));
         }
         _ => tell(before, before),
     }
+    Ok(())
+}
+
+/// Fails as the controllers would, for the dry run of a removal that leaves no user and no permission.
+pub(crate) fn plan_last_removal(before: &ChangeAccessResponse, force: bool) -> Outcome {
+    if of(before) == Enforcement::On && !force {
+        let why = "this is the last permission, and without it everyone who can connect may do everything\n\
+                   if you want that, add --force";
+        return Err(Failure::new(Code::Failed, why));
+    }
+    Ok(())
 }
 
 pub(super) async fn audit(args: AuditArgs, host: &Host) -> Outcome {

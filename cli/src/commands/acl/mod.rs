@@ -4,7 +4,7 @@ mod denials;
 pub(crate) mod enforcement;
 
 use clap::{Args, Subcommand, ValueEnum};
-use plimsoll_client::{Acl, Admin, ChangeAccessResponse, Operation};
+use plimsoll_client::{Acl, Admin, ChangeAccessResponse, Enforcement, Operation};
 use plimsoll_host::Host;
 use plimsoll_proto::access::{Resource, check_rule, operation_name};
 use serde::Serialize;
@@ -23,7 +23,7 @@ pub(crate) enum AclCommand {
     /// Lists all permissions
     List(QueryArgs),
     /// Takes back what `acl add` allowed or denied
-    Remove(RuleArgs),
+    Remove(RemoveArgs),
     /// Lets every request pass, and notes those that no permission allows
     Audit(enforcement::AuditArgs),
     /// Lists the requests that no permission allows
@@ -75,6 +75,15 @@ pub(crate) struct RuleArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArgs {
+    #[command(flatten)]
+    rule: RuleArgs,
+    /// Also if it is the last permission; everyone who can connect may then do everything
+    #[arg(long)]
+    force: bool,
 }
 
 /// An operation as a value of `--allow`.
@@ -283,27 +292,26 @@ async fn add(args: RuleArgs, host: &Host) -> Outcome {
         |operation: &i32| known(&access, &rule).is_some_and(|known| known.operations.contains(operation));
     let new: Vec<i32> = rule.operations.iter().copied().filter(|operation| !has(operation)).collect();
     super::auth::warn_of_idle_groups(&access.logins.clone().unwrap_or_default(), [&rule]);
-    let makes_admin = args.allow.contains(&Allow::Admin);
     if args.change.dry_run {
-        enforcement::tell_plan(&access, makes_admin);
+        enforcement::tell_plan(&access, args.allow.contains(&Allow::Admin))?;
     } else {
-        enforcement::prepare(&admin, &access, makes_admin).await?;
         enforcement::tell(&access, &admin.add_acl(rule.clone()).await?);
     }
     let permission = Permission::from(&rule);
     let what = format!("{}: {}", permission.owner(), permission.text());
     let (would, done) = if rule.denies { ("deny", "denied") } else { ("allow", "allowed") };
     // Only what is new is taken back.
-    let undo =
-        (!new.is_empty()).then(|| Permission::from(&Acl { operations: new, ..rule }).command("remove"));
+    let force = if access.enforcement() == Enforcement::Off { " --force" } else { "" };
+    let undo = (!new.is_empty())
+        .then(|| Permission::from(&Acl { operations: new, ..rule }).command("remove").flags(force));
     Change::new(args.change, format!("{would} {what}"), format!("{done} {what}"))
         .undo_all(undo)
         .print(args.change)
 }
 
-async fn remove(args: RuleArgs, host: &Host) -> Outcome {
+async fn remove(RemoveArgs { rule: args, force }: RemoveArgs, host: &Host) -> Outcome {
     let rule = rule(&args)?;
-    let admin = args.connect.connect(host).await?.admin();
+    let admin = args.connect.connect(host).await?.admin().may_open_cluster(force);
     let access = changeable(&admin).await?;
     let has =
         |operation: &i32| known(&access, &rule).is_some_and(|known| known.operations.contains(operation));
@@ -313,6 +321,8 @@ async fn remove(args: RuleArgs, host: &Host) -> Outcome {
     }
     if !args.change.dry_run {
         enforcement::tell(&access, &admin.remove_acl(rule.clone()).await?);
+    } else if access.users.is_empty() && access.all_rules() == std::slice::from_ref(&rule) {
+        enforcement::plan_last_removal(&access, force)?;
     }
     let permission = Permission::from(&rule);
     let denial = if rule.denies { "the denial of " } else { "" };
