@@ -7,6 +7,7 @@ use std::time::Duration;
 use plimsoll_host::Host;
 use plimsoll_host::process::Server;
 
+use crate::process::browser::Browser;
 use crate::process::{Folder, Running, WAIT_MAX, block_on, command, free_addresses, plimsoll, terminate};
 
 /// A user with a certificate, and one with a password.
@@ -16,6 +17,7 @@ const ZOE: &str = "Zo\u{eb}";
 struct Secured {
     folder: Folder,
     controller: String,
+    http: String,
 }
 
 impl Secured {
@@ -80,6 +82,10 @@ fn ended(running: &mut Running) -> (Option<i32>, String) {
 
 /// A server with TLS and without permissions, and with the topics `orders` and `secrets`.
 fn secured(name: &str) -> (Secured, Server) {
+    secured_with(name, &[])
+}
+
+fn secured_with(name: &str, flags: &[&str]) -> (Secured, Server) {
     let folder = Folder::new(name);
     for what in [&["init"][..], &["server", "node", "127.0.0.1"], &["client", "admin"], &["client", JANE]] {
         assert_eq!(plimsoll(&[&["certs"][..], what, &["--dir", &folder.path("")]].concat()).0, 0, "{what:?}");
@@ -89,10 +95,11 @@ fn secured(name: &str) -> (Secured, Server) {
     let listen =
         ["--listen", &controller, "--spu-listen", &spu, "--kafka-listen", &kafka, "--http-listen", &http];
     let files = ["--data-dir", &data, "--tls-ca", &ca, "--tls-cert", &cert, "--tls-key", &key];
-    let server = folder.serve(&[&["standalone", "--byte-limit", "128MiB"][..], &listen, &files].concat());
+    let server =
+        folder.serve(&[&["standalone", "--byte-limit", "128MiB"][..], &listen, &files, flags].concat());
     folder.file("right.txt", "Gr\u{fc}\u{df}e \u{1f511}!\n");
     folder.file("wrong.txt", "Gr\u{f6}\u{df}e \u{1f511}!\n");
-    let cluster = Secured { folder, controller };
+    let cluster = Secured { folder, controller, http };
     for topic in ["orders", "secrets"] {
         cluster.until("admin", &["topic", "create", topic], "");
     }
@@ -128,6 +135,23 @@ fn a_user_who_watches_the_cluster_learns_no_hidden_name() {
         assert!(!shown.contains("secret") && !shown.contains("deleted topic"), "{line}: {shown}");
     }
     terminate(&mut server);
+}
+
+#[test]
+fn metrics_name_nothing_while_permissions_are_enforced_unless_monitoring_is_on() {
+    for flags in [&["--tls-optional"][..], &["--tls-optional", "--monitoring"]] {
+        let (cluster, mut server) = secured_with(&format!("metrics-names-{}", flags.len()), flags);
+        let run = |line: &str| cluster.ends(0, "admin", &line.split(' ').collect::<Vec<_>>());
+        run(&format!("produce secrets --file {}", cluster.folder.file("records", "one\ntwo\n")));
+        run("consume secrets --group secret-readers --count 1");
+        let stranger = Browser::at(&format!("http://{}", cluster.http));
+        stranger.until("/metrics", "topic=\"secrets\"");
+        stranger.until("/metrics", "group=\"secret-readers\"");
+        run("acl add --user admin --allow admin");
+        let page = stranger.until("/metrics", "\nplimsoll_partitions ").body;
+        assert_eq!(page.contains("secret"), flags.contains(&"--monitoring"), "{page}");
+        terminate(&mut server);
+    }
 }
 
 #[test]

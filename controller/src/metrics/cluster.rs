@@ -1,11 +1,13 @@
 //! Counters and alerts of committed transitions. `plimsoll cluster metrics` prints the same families from the
 //! answer of a controller.
 
+use std::collections::BTreeSet;
+
 use plimsoll_host::metrics::{Family, Sheet, Source, counter, gauge};
 use plimsoll_proto::v1::MetricsResponse;
 use plimsoll_proto::v1::MirrorSummary;
 
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, hide_topic};
 
 const EVENTS: Family = counter("plimsoll_events", &["kind"], "Events of applied entries, by kind.");
 const NO_OPS: Family = counter(
@@ -122,13 +124,42 @@ impl Source for ClusterMetrics {
                 rows.add(&[&place.spu_id.to_string(), &place.volume], place.replicas);
             }
         });
+        let mut alerts = answer.alerts.clone();
+        if sheet.hides_names() {
+            alerts.iter_mut().for_each(|alert| hide_topic(alert, |_| false));
+            let mut seen = BTreeSet::new();
+            alerts.retain(|alert| seen.insert((alert.code.clone(), alert.subject.clone())));
+        }
         sheet.family(&ALERT, |rows| {
-            answer.alerts.iter().for_each(|alert| rows.add(&[&alert.code, &alert.subject], 1_u32));
+            alerts.iter().for_each(|alert| rows.add(&[&alert.code, &alert.subject], 1_u32));
         });
         sheet.family(&SINCE, |rows| {
-            for alert in &answer.alerts {
+            for alert in &alerts {
                 rows.add(&[&alert.code, &alert.subject], alert.since_ms / 1000);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use plimsoll_host::metrics::{Format, Page};
+    use plimsoll_proto::v1::Alert;
+
+    use super::*;
+
+    #[test]
+    fn the_alerts_of_hidden_topics_share_one_sample() {
+        let alert =
+            |subject: &str| Alert { code: "C".to_owned(), subject: subject.to_owned(), ..Alert::default() };
+        let alerts = ["topic secret-1", "spu 1", "topic secret-2"].map(alert).to_vec();
+        let metrics = ClusterMetrics(MetricsResponse { alerts, ..MetricsResponse::default() });
+        let text = Page::new(vec![Arc::new(metrics)]).hiding_names(true).text(Format::Prometheus);
+        let samples: Vec<&str> =
+            text.lines().filter_map(|line| line.strip_prefix("plimsoll_alert{")).collect();
+        assert_eq!(samples, [r#"code="C",subject="a topic"} 1"#, r#"code="C",subject="spu 1"} 1"#]);
+        assert!(!text.contains("secret"), "{text}");
     }
 }

@@ -1,5 +1,7 @@
 //! The findings of health, as the leading controller has judged them. The rules for Prometheus read them.
 
+use std::collections::BTreeMap;
+
 use plimsoll_health::{Code, Subject};
 use plimsoll_host::metrics::{Family, Sheet, gauge};
 
@@ -45,21 +47,40 @@ fn labels(subject: &Subject) -> Labels<'_> {
     }
 }
 
+/// The labels and the value of each sample, by its code and its subject. Without their names, the findings of all topics
+/// share one sample for each code, and so do those of all groups. So their alerts still fire.
+fn samples<'a>(
+    findings: impl Iterator<Item = (&'a (Code, Subject), bool)>,
+    hides_names: bool,
+) -> BTreeMap<(Code, String), (Labels<'a>, bool)> {
+    let mut samples = BTreeMap::new();
+    for ((code, subject), needs_person) in findings {
+        let (shown, labels) = match subject {
+            Subject::Topic(_) if hides_names => ("a topic".to_owned(), Labels::default()),
+            Subject::Group(_) if hides_names => ("a group".to_owned(), Labels::default()),
+            _ => (subject.to_string(), labels(subject)),
+        };
+        samples.entry((*code, shown)).or_insert((labels, false)).1 |= needs_person;
+    }
+    samples
+}
+
 pub(super) fn write_findings(judged: Option<&Judged>, sheet: &mut Sheet<'_>) {
+    let hides_names = sheet.hides_names();
     sheet.family(&FINDING, |rows| {
         let Some(judged) = judged else { return };
-        let mut add = |(code, subject): &(Code, Subject), needs_person: bool| {
-            let Labels { spu, volume, controller, group, receiver } = labels(subject);
+        let alarms = judged.judgement.alarms();
+        let confirmed = alarms.iter().map(|(key, alarm)| (key, alarm.needs_person));
+        let unconfirmed = judged.unconfirmed.iter().map(|key| (key, false));
+        let samples = samples(confirmed.chain(unconfirmed), hides_names);
+        for ((code, subject), (Labels { spu, volume, controller, group, receiver }, needs_person)) in samples
+        {
             let severity = code.page().severity.name();
-            let subject = subject.to_string();
             rows.add(
                 &[code.name(), severity, &subject, &spu, volume, &controller, group, receiver],
                 needs_person,
             );
-        };
-        let alarms = judged.judgement.alarms();
-        alarms.iter().for_each(|(key, alarm)| add(key, alarm.needs_person));
-        judged.unconfirmed.iter().for_each(|key| add(key, false));
+        }
     });
     sheet.one(&JUDGING, judged.is_some());
     sheet.family(&UNHEARD, |rows| {
@@ -68,4 +89,31 @@ pub(super) fn write_findings(judged: Option<&Judged>, sheet: &mut Sheet<'_>) {
             rows.add(&[&spu, volume, &controller], 1_u32);
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_without_its_name_still_needs_a_person() {
+        let topic = |name: &str| Subject::Topic(name.to_owned());
+        let findings = [
+            (topic("a"), false),
+            (topic("b"), true),
+            (topic("c"), false),
+            (Subject::Group("g".to_owned()), true),
+        ]
+        .map(|(subject, needs_person)| ((Code::PartitionNoLeader, subject), needs_person));
+        let shown = |hides_names| -> Vec<String> {
+            let samples =
+                samples(findings.iter().map(|(key, needs_person)| (key, *needs_person)), hides_names);
+            samples
+                .iter()
+                .map(|((_, subject), (labels, value))| format!("{subject}|{}|{value}", labels.group))
+                .collect()
+        };
+        assert_eq!(shown(true), ["a group||true", "a topic||true"]);
+        assert_eq!(shown(false), ["group g|g|true", "topic a||false", "topic b||true", "topic c||false"]);
+    }
 }

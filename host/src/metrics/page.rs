@@ -34,27 +34,32 @@ impl Format {
 }
 
 /// The metrics of several sources. No two sources may have a family of the same name.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Page {
-    registry: Registry,
+    sources: Vec<Arc<dyn Source>>,
+    hides_names: bool,
 }
 
 impl Page {
     /// A page with these sources, in this order.
     pub fn new(sources: Vec<Arc<dyn Source>>) -> Self {
-        let mut registry = Registry::default();
-        for source in sources {
-            registry.register_collector(Box::new(Collected(source)));
-        }
-        Self { registry }
+        Self { sources, hides_names: false }
+    }
+
+    /// With `true`, the page names no topic, group, user or client.
+    #[must_use]
+    pub fn hiding_names(self, hides_names: bool) -> Self {
+        Self { hides_names, ..self }
     }
 
     /// Asks every source, and writes the answers.
     pub fn text(&self, format: Format) -> String {
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(self.clone()));
         let mut page = String::new();
         let written = match format {
-            Format::Prometheus => prometheus_text::encode(&mut page, &self.registry),
-            Format::OpenMetrics => text::encode(&mut page, &self.registry),
+            Format::Prometheus => prometheus_text::encode(&mut page, &registry),
+            Format::OpenMetrics => text::encode(&mut page, &registry),
         };
         if written.is_err() {
             tracing::error!("some metrics could not be written");
@@ -63,13 +68,10 @@ impl Page {
     }
 }
 
-#[derive(Debug)]
-struct Collected(Arc<dyn Source>);
-
-impl Collector for Collected {
+impl Collector for Page {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut sheet = Sheet::new(encoder);
-        self.0.write(&mut sheet);
+        let mut sheet = Sheet::new(encoder, self.hides_names);
+        self.sources.iter().for_each(|source| source.write(&mut sheet));
         sheet.written()
     }
 }

@@ -11,6 +11,9 @@ use prometheus_client::metrics::MetricType;
 
 use super::Histogram;
 
+/// Labels whose values are names that permissions protect.
+const NAMING_LABELS: [&str; 4] = ["topic", "group", "user", "client_id"];
+
 /// Type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -119,16 +122,17 @@ pub struct Sheet<'a> {
     /// `None` if only the families are wanted.
     text: Option<DescriptorEncoder<'a>>,
     families: Vec<Family>,
+    hides_names: bool,
     written: fmt::Result,
 }
 
 impl<'a> Sheet<'a> {
-    pub(super) fn new(text: DescriptorEncoder<'a>) -> Self {
-        Self { text: Some(text), families: Vec::new(), written: Ok(()) }
+    pub(super) fn new(text: DescriptorEncoder<'a>, hides_names: bool) -> Self {
+        Self { text: Some(text), families: Vec::new(), hides_names, written: Ok(()) }
     }
 
     pub(super) fn without_text() -> Self {
-        Self { text: None, families: Vec::new(), written: Ok(()) }
+        Self { text: None, families: Vec::new(), hides_names: false, written: Ok(()) }
     }
 
     pub(super) fn into_families(self) -> Vec<Family> {
@@ -139,13 +143,20 @@ impl<'a> Sheet<'a> {
         self.written
     }
 
+    /// True if the page must name no topic, group, user or client. The sheet leaves out the samples with such a label.
+    /// A source must keep these names out of its other labels.
+    pub fn hides_names(&self) -> bool {
+        self.hides_names
+    }
+
     /// Writes one family. `fill` adds its samples.
     pub fn family(&mut self, family: &Family, fill: impl FnOnce(&mut Rows<'_>)) {
         self.families.push(*family);
         let Some(text) = &mut self.text else { return };
         match text.encode_descriptor(family.name, family.help, None, family.metric_type()) {
             Ok(metric) => {
-                let mut rows = Rows { family: *family, metric, written: Ok(()) };
+                let mut rows =
+                    Rows { family: *family, metric, hides_names: self.hides_names, written: Ok(()) };
                 fill(&mut rows);
                 self.written = self.written.and(rows.written);
             }
@@ -163,6 +174,7 @@ impl<'a> Sheet<'a> {
 pub struct Rows<'a> {
     family: Family,
     metric: MetricEncoder<'a>,
+    hides_names: bool,
     written: fmt::Result,
 }
 
@@ -190,6 +202,10 @@ impl Rows<'_> {
 
     fn sample(&mut self, labels: &[&str], write: impl FnOnce(&mut MetricEncoder<'_>) -> fmt::Result) {
         debug_assert_eq!(labels.len(), self.family.labels.len(), "labels of {}", self.family.name);
+        let is_name = |(label, value): (&&str, &&str)| NAMING_LABELS.contains(label) && !value.is_empty();
+        if self.hides_names && self.family.labels.iter().zip(labels).any(is_name) {
+            return;
+        }
         let pairs = Pairs { names: self.family.labels, values: labels };
         let written = self.metric.encode_family(&pairs).and_then(|mut metric| write(&mut metric));
         self.written = self.written.and(written);

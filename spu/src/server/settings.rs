@@ -125,6 +125,8 @@ pub struct SpuSettings {
     pub default_partitions: u32,
     /// Address on which the process serves metrics and health over HTTP. Default none.
     pub http_listen: Option<String>,
+    /// Lets the metrics name topics, groups and users although permissions are enforced. Default no.
+    pub monitoring: bool,
     /// Place for the old records of topics with remote storage: `s3://BUCKET/PREFIX` or `file:///DIR`. Default none.
     pub object_store: Option<String>,
     /// URL of a server that is compatible with S3. Default: Amazon's server of the region.
@@ -203,6 +205,7 @@ impl Default for SpuSettings {
             auto_create_topics: false,
             default_partitions: 1,
             http_listen: None,
+            monitoring: false,
             object_store: None,
             object_store_endpoint: None,
             object_store_region: None,

@@ -15,7 +15,7 @@ use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ControllerId, SpuId};
 use serde::{Deserialize, Serialize};
 
-use super::http::Endpoint;
+use super::http::{Endpoint, MONITORING};
 use super::keys::{Key, KeyArgs, Keys, Kind, key, notify, tls};
 use super::secured::{named, secured};
 use super::signals::Signals;
@@ -76,6 +76,7 @@ pub(crate) struct ControllerFile {
     pub(super) stall_hold: Span,
     pub(super) stall_hold_max: Span,
     pub(super) http_listen: Option<String>,
+    pub(super) monitoring: bool,
     #[serde(deserialize_with = "HttpUrl::list")]
     pub(super) alertmanager: Vec<HttpUrl>,
     #[serde(deserialize_with = "HttpUrl::list")]
@@ -234,6 +235,7 @@ const KEYS: &[Key] = &[
     key("stall_hold_max", Kind::Span, "stall_hold", "Upper limit of stall_hold"),
     key("http_listen", Kind::Address, "", "Address on which the process serves metrics and health over HTTP")
         .absent("none"),
+    MONITORING,
     notify::ALERTMANAGER,
     notify::WEBHOOK,
     notify::PENDING_FOR,
@@ -296,6 +298,7 @@ impl Default for ControllerFile {
             stall_hold: Span(liveness.stall_hold),
             stall_hold_max: Span(liveness.stall_hold_max),
             http_listen: None,
+            monitoring: false,
             alertmanager: Vec::new(),
             webhook: Vec::new(),
             pending_for: Span(session.notify.pending_for),
@@ -532,7 +535,7 @@ pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     let mut plan = file.plan()?;
     let listens: Vec<String> = [&plan.listen].into_iter().chain(&file.http_listen).cloned().collect();
     let host = &secured(host, file.tls(), file.tls_crl.as_deref(), named(&file.tls_server_names)?, &listens)?;
-    let endpoint = Endpoint::open(host, file.http_listen.as_deref()).await?;
+    let endpoint = Endpoint::open(host, file.http_listen.as_deref(), file.monitoring).await?;
     endpoint.controller(None);
     let listener = plan.bind(host).await?;
     let controller = start(plan, listener, host).await?;

@@ -18,12 +18,20 @@ use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_spu::runtime::{NodeHandle, NodeMetrics};
 
 use super::KILLED_WAIT_MAX;
+use super::keys::{Key, Kind, key};
 use crate::exit::{Code, Failure};
 
 /// Address of the endpoint if nobody chooses one.
 pub(crate) const HTTP_LISTEN: &str = "127.0.0.1:7201";
 /// Number of ports after the default one that are tried.
 const NEXT_PORTS: u16 = 100;
+
+pub(super) const MONITORING: Key = key(
+    "monitoring",
+    Kind::Switch,
+    "",
+    "Lets the metrics name topics, groups and users although permissions are enforced; everyone who reaches http_listen sees them",
+);
 
 /// The endpoint. It ends when it is dropped.
 pub(super) struct Endpoint {
@@ -39,7 +47,9 @@ struct Running {
     spu: Option<NodeHandle>,
     /// Parts that the process was started for.
     expected: Vec<&'static str>,
-    page: Arc<Page>,
+    sources: Vec<Arc<dyn Source>>,
+    /// True if the operator lets everyone who reaches the port see all names.
+    is_monitored: bool,
 }
 
 const CONTROLLER: &str = "controller";
@@ -53,10 +63,11 @@ impl Endpoint {
     ///
     /// # Errors
     /// Another address can't be taken.
-    pub(super) async fn open(host: &Host, listen: Option<&str>) -> Result<Self, Failure> {
+    pub(super) async fn open(host: &Host, listen: Option<&str>, is_monitored: bool) -> Result<Self, Failure> {
         let process = Arc::new(Process::new(&host.network));
-        let page = Arc::new(Page::new(vec![process.clone()]));
-        let running = Running { process, controller: None, spu: None, expected: Vec::new(), page };
+        let sources: Vec<Arc<dyn Source>> = vec![process.clone()];
+        let running =
+            Running { process, controller: None, spu: None, expected: Vec::new(), sources, is_monitored };
         let running = Arc::new(Mutex::new(running));
         let Some(listen) = listen else { return Ok(Self { running, url: None, _serving: None }) };
         let listener = bind(host, listen, listen == HTTP_LISTEN).await?;
@@ -103,7 +114,7 @@ impl Endpoint {
         sources.extend(running.spu.iter().map(|node| NodeMetrics::of(node) as Arc<dyn Source>));
         sources.extend(running.controller.iter().map(|(_, metrics)| metrics.clone() as Arc<dyn Source>));
         sources.push(running.process.clone());
-        running.page = Arc::new(Page::new(sources));
+        running.sources = sources;
     }
 }
 
@@ -115,7 +126,7 @@ fn answer(running: &Mutex<Running>, path: &str, accept: &str) -> Answer {
     match path {
         "/metrics" => {
             // Making the text takes milliseconds, so do it without the lock.
-            let page = lock(running).page.clone();
+            let page = lock(running).page();
             let format = Format::accepted_by(accept);
             Answer { status: 200, content_type: format.content_type(), text: page.text(format) }
         }
@@ -129,6 +140,16 @@ fn answer(running: &Mutex<Running>, path: &str, accept: &str) -> Answer {
 }
 
 impl Running {
+    /// The port has no login. So it names no topic or group while permissions are enforced, or may be.
+    fn page(&self) -> Page {
+        let of_controller =
+            self.controller.as_ref().is_some_and(|(raft, _)| raft.view().state.access().is_on());
+        let of_node = self.spu.as_ref().map(|node| node.gate().access());
+        let is_protected =
+            of_controller || of_node.is_some_and(|access| access.is_on() || access.is_pending());
+        Page::new(self.sources.clone()).hiding_names(is_protected && !self.is_monitored)
+    }
+
     /// Reasons for which the process is not ready.
     fn reasons(&self) -> Vec<String> {
         let of = |part: &'static str| {

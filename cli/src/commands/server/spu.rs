@@ -9,7 +9,7 @@ use plimsoll_host::{BindError, Host};
 use plimsoll_kafka::{KafkaListeners, Serving};
 use plimsoll_spu::{Spu, SpuSettings, StartError};
 
-use super::http::Endpoint;
+use super::http::{Endpoint, MONITORING};
 use super::keys::object_store;
 use super::keys::{Key, KeyArgs, Keys, Kind, key, tls};
 use super::secured::{named, secured};
@@ -219,6 +219,7 @@ const KEYS: &[Key] = &[
     ),
     key("http_listen", Kind::Address, "", "Address on which the process serves metrics and health over HTTP")
         .absent("none"),
+    MONITORING,
     object_store::URL,
     object_store::ENDPOINT,
     object_store::REGION,
@@ -264,7 +265,7 @@ pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
         named(&settings.tls_server_names)?,
         &listens(&settings),
     )?;
-    let endpoint = Endpoint::open(host, settings.http_listen.as_deref()).await?;
+    let endpoint = Endpoint::open(host, settings.http_listen.as_deref(), settings.monitoring).await?;
     let process = Process { signals: &mut signals, endpoint: &endpoint, listen_flag: "--listen" };
     serve(settings, host, process, async |_| {}).await
 }

@@ -78,7 +78,7 @@ async fn run_servers(file: &StandaloneFile, format: Format, signals: &mut Signal
     let shortcuts = Shortcuts::of(&plan, &settings);
     let host = &shortcuts.apply(&host);
 
-    let endpoint = Endpoint::open(host, settings.http_listen.as_deref()).await?;
+    let endpoint = Endpoint::open(host, settings.http_listen.as_deref(), settings.monitoring).await?;
     endpoint.controller(None);
     let controller = start(plan, listener, host).await?;
     endpoint.controller(Some(&controller));

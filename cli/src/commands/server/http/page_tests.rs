@@ -36,7 +36,7 @@ impl Cluster {
         let mut plan = file.plan().expect("good settings");
         // The test is not the program that can serve as a store.
         plan.settings.store_program = None;
-        let endpoint = Endpoint::open(host, None).await.expect("nothing to open");
+        let endpoint = Endpoint::open(host, None, false).await.expect("nothing to open");
         let listener = plan.bind(host).await.expect("a port");
         let controller =
             start(plan, listener, host).await.map_err(|failure| failure.message).expect("a free port");

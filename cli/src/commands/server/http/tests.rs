@@ -16,7 +16,7 @@ async fn a_default_port_that_is_taken_is_replaced_and_a_chosen_one_is_an_error()
 
 #[tokio::test]
 async fn the_reasons_name_the_part_that_is_not_ready() {
-    let endpoint = Endpoint::open(&Host::real(), None).await.expect("nothing to open");
+    let endpoint = Endpoint::open(&Host::real(), None, false).await.expect("nothing to open");
     let ask = |path| answer(&endpoint.running, path, "");
     assert_eq!(ask("/readyz").status, 200);
     endpoint.spu(None);
