@@ -35,10 +35,10 @@ pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     std::fs::rename(&next, path)
 }
 
-/// Creates a new file for writing. Fails if the file exists, so that a mistake overwrites nothing.
+/// Creates a new file for its owner only. Fails if the file exists, so that a mistake overwrites nothing.
 #[expect(clippy::disallowed_methods, reason = "reports for people; no records")]
 pub(crate) fn create_new(path: &Path) -> io::Result<std::fs::File> {
-    OpenOptions::new().write(true).create_new(true).open(path)
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// Writes a file that only its owner may read, from its first byte on. Creates its folder. Replaces a file only with
