@@ -18,6 +18,7 @@ mod overview;
 mod pages;
 mod password;
 mod profiles;
+mod record_part;
 mod registry;
 #[cfg(test)]
 mod samples;

@@ -17,6 +17,7 @@ use serde::Serialize;
 use crate::commands::export;
 use crate::exit::{Code, Failure, Outcome};
 use crate::output::{OutputArgs, ShowArgs, one_line, print, quiet_pipe, table};
+use crate::record_part::RecordPart;
 
 /// Number of characters of a key or value that a table shows.
 const SHOWN_BYTES: usize = 64;
@@ -135,9 +136,9 @@ enum Line<'a> {
     Record {
         offset: u64,
         timestamp_ms: i64,
-        key: Option<String>,
-        value: Option<String>,
-        headers: Vec<(String, Option<String>)>,
+        key: Option<RecordPart>,
+        value: Option<RecordPart>,
+        headers: Vec<(RecordPart, Option<RecordPart>)>,
     },
     Damage {
         position: u64,
@@ -189,18 +190,18 @@ fn record_lines(batch: &SeenBatch) -> Box<dyn Iterator<Item = Line<'static>> + '
         Ok(records) => records,
         Err(error) => return Box::new([damage(error.to_string())].into_iter()),
     };
-    let text = |bytes: &[u8]| export::as_text(bytes, "log export");
+    let part = RecordPart::of;
     Box::new(records.map(move |record| {
         match record {
             Ok(record) => Line::Record {
                 offset: record.offset.get(),
                 timestamp_ms: record.timestamp_ms,
-                key: record.key.as_deref().map(text),
-                value: record.value.as_deref().map(text),
+                key: record.key.as_deref().map(part),
+                value: record.value.as_deref().map(part),
                 headers: record
                     .headers
                     .iter()
-                    .map(|header| (text(&header.key), header.value.as_deref().map(text)))
+                    .map(|header| (part(&header.key), header.value.as_deref().map(part)))
                     .collect(),
             },
             Err(error) => damage(error.to_string()),
@@ -292,13 +293,9 @@ fn show(line: &Line<'_>) -> String {
             )
         }
         Line::Record { offset, timestamp_ms, key, value, headers, .. } => {
-            let cell = |text: &Option<String>| text.as_deref().map_or("-".to_owned(), short);
-            let headers: String = headers
-                .iter()
-                .map(|(key, value)| {
-                    format!(" {}={}", short(key), value.as_deref().map_or("-".to_owned(), short))
-                })
-                .collect();
+            let cell = |part: &Option<RecordPart>| part.as_ref().map_or("-".to_owned(), short);
+            let headers: String =
+                headers.iter().map(|(key, value)| format!(" {}={}", short(key), cell(value))).collect();
             format!(
                 "    record {offset} time {timestamp_ms} key {} value {}{headers}\n",
                 cell(key),
@@ -311,12 +308,16 @@ fn show(line: &Line<'_>) -> String {
     }
 }
 
-fn short(text: &str) -> String {
+fn short(part: &RecordPart) -> String {
+    let (kind, text) = match part {
+        RecordPart::Text(text) => ("", text),
+        RecordPart::Binary { base64 } => ("base64:", base64),
+    };
     let mut shown: String = text.chars().take(SHOWN_BYTES).flat_map(char::escape_debug).collect();
     if text.chars().nth(SHOWN_BYTES).is_some() {
         shown.push_str("...");
     }
-    format!("\"{shown}\"")
+    format!("{kind}\"{shown}\"")
 }
 
 #[derive(Serialize)]
@@ -456,7 +457,8 @@ mod tests {
 
     #[test]
     fn what_lies_on_the_disk_cannot_talk_to_the_terminal() {
-        assert_eq!(short("a\u{1b}[2Jb\n\""), "\"a\\u{1b}[2Jb\\n\\\"\"");
-        assert_eq!(short(&"x".repeat(70)), format!("\"{}...\"", "x".repeat(64)));
+        assert_eq!(short(&RecordPart::of(b"a\x1b[2Jb\n\"")), "\"a\\u{1b}[2Jb\\n\\\"\"");
+        assert_eq!(short(&RecordPart::of(&[b'x'; 70])), format!("\"{}...\"", "x".repeat(64)));
+        assert_eq!(short(&RecordPart::of(b"\xff")), "base64:\"/w==\"");
     }
 }

@@ -90,7 +90,23 @@ fn records_come_back_byte_for_byte_through_a_file_or_a_pipe() {
     assert!(read(&cluster, "b") == records());
 
     ends(&cluster, &["topic", "export", "t", "--file", &file], 1, "already exists");
-    ends(&cluster, &["consume", "t", "--until-end", "-f", "json"], 0, "`plimsoll topic export` keeps them");
+}
+
+#[test]
+fn json_has_every_byte_and_produce_reads_it_back() {
+    let (cluster, _) = exported("json-bytes");
+    let printed = |partition| {
+        let (code, out, err) =
+            cluster.ask(&["consume", "t", "--partition", partition, "--until-end", "-f", "json"]);
+        assert!(code == 0 && !out.contains('\u{fffd}'), "{err}");
+        out
+    };
+    let headers =
+        r#""key":"","value":"","headers":[[{"base64":"/g=="},null],["",""],["",{"base64":"CJYB/wo="}]]"#;
+    assert!(printed("0").contains(headers));
+    let (code, said) = cluster.produce(&["a", "--format", "json"], printed("2").as_bytes());
+    assert_eq!(code, 0, "{said}");
+    assert_eq!(read(&cluster, "a"), records()[3..]);
 }
 
 #[test]

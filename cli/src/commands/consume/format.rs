@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::exit::Outcome;
 use crate::given;
 use crate::output::{self, Format, Versioned, quiet_pipe};
+use crate::record_part::RecordPart;
 use crate::yaml;
 
 /// Format of printed records.
@@ -122,9 +123,9 @@ struct Line<'a> {
     offset: u64,
     timestamp_ms: i64,
     leader_epoch: u32,
-    key: Option<String>,
-    value: Option<String>,
-    headers: Vec<(String, Option<String>)>,
+    key: Option<RecordPart>,
+    value: Option<RecordPart>,
+    headers: Vec<(RecordPart, Option<RecordPart>)>,
 }
 
 /// Prints records to standard output. On a terminal, control characters are shown as text and have no effect.
@@ -245,16 +246,16 @@ impl Way {
 }
 
 fn line<'a>(topic: &'a str, record: &ConsumedRecord) -> Line<'a> {
-    let text = |bytes: &[u8]| crate::commands::export::as_text(bytes, "topic export");
+    let part = RecordPart::of;
     Line {
         topic,
         partition: record.partition,
         offset: record.offset.get(),
         timestamp_ms: record.timestamp_ms,
         leader_epoch: record.leader_epoch.0,
-        key: record.key.as_deref().map(text),
-        value: record.value.as_deref().map(text),
-        headers: record.headers.iter().map(|(key, value)| (text(key), value.as_deref().map(text))).collect(),
+        key: record.key.as_deref().map(part),
+        value: record.value.as_deref().map(part),
+        headers: record.headers.iter().map(|(key, value)| (part(key), value.as_deref().map(part))).collect(),
     }
 }
 

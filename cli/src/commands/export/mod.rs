@@ -9,7 +9,6 @@ pub(crate) mod topic;
 
 use std::io::IsTerminal as _;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use plimsoll_client::ConsumedRecord;
@@ -51,20 +50,6 @@ impl Drop for Progress {
     fn drop(&mut self) {
         progress_done();
     }
-}
-
-/// Converts a part of a record for JSON or YAML. Warns once if that changes bytes, and names the `command` that keeps them.
-pub(crate) fn as_text(bytes: &[u8], command: &str) -> String {
-    static WARNED: AtomicBool = AtomicBool::new(false);
-    if let Ok(text) = std::str::from_utf8(bytes) {
-        return text.to_owned();
-    }
-    if !WARNED.swap(true, Ordering::Relaxed) {
-        say(format!(
-            "plimsoll: a record is not UTF-8 text, so this output replaces some of its bytes; `plimsoll {command}` keeps them"
-        ));
-    }
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Tells that the copy of a record lacks some of its headers, if it does.

@@ -16,6 +16,7 @@ use super::json::{Cut, Cutter};
 use crate::exit::{Code, Failure};
 use crate::files;
 use crate::output::say;
+use crate::record_part::RecordPart;
 
 /// Longest line in bytes. A longer one is refused, not split.
 const LINE_BYTES_MAX: usize = 64 << 20;
@@ -35,9 +36,9 @@ pub(super) enum Shape {
 #[derive(Deserialize)]
 struct JsonRecord {
     #[serde(default)]
-    key: Option<String>,
+    key: Option<RecordPart>,
     #[serde(default)]
-    value: Option<String>,
+    value: Option<RecordPart>,
     #[serde(default)]
     headers: Headers,
     #[serde(default)]
@@ -49,7 +50,7 @@ struct JsonRecord {
 /// Headers as `[["name", "text"], ...]` or `{"name": "text", ...}`. `consume` prints the first form, because
 /// a name may occur twice.
 #[derive(Default)]
-struct Headers(Vec<(String, Option<String>)>);
+struct Headers(Vec<(RecordPart, Option<RecordPart>)>);
 
 impl<'de> Deserialize<'de> for Headers {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -76,8 +77,8 @@ impl<'de> Deserialize<'de> for Headers {
 
             fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Headers, A::Error> {
                 let mut headers = Vec::new();
-                while let Some(pair) = pairs.next_entry()? {
-                    headers.push(pair);
+                while let Some((name, value)) = pairs.next_entry()? {
+                    headers.push((RecordPart::Text(name), value));
                 }
                 Ok(Headers(headers))
             }
@@ -338,10 +339,16 @@ fn of_json(line: &[u8]) -> Result<Record, String> {
     if json.key.is_none() && json.value.is_none() {
         return Err("not a JSON record: it has neither key nor value".to_owned());
     }
+    let bytes = |part: Option<RecordPart>| part.map(|part| part.into_bytes().map(Bytes::from)).transpose();
+    let header =
+        |(name, value): (RecordPart, Option<RecordPart>)| -> Result<(String, Option<Bytes>), String> {
+            let why = "the name of a header must be UTF-8; `plimsoll topic export` and `topic import` copy such records";
+            Ok((String::from_utf8(name.into_bytes()?).map_err(|_| why.to_owned())?, bytes(value)?))
+        };
     Ok(Record {
-        key: json.key.map(Bytes::from),
-        value: json.value.map(Bytes::from),
-        headers: json.headers.0.into_iter().map(|(key, value)| (key, value.map(Bytes::from))).collect(),
+        key: bytes(json.key)?,
+        value: bytes(json.value)?,
+        headers: json.headers.0.into_iter().map(header).collect::<Result<_, _>>()?,
         timestamp_ms: json.timestamp_ms,
         partition: json.partition,
     })
@@ -396,6 +403,23 @@ mod tests {
         ] {
             let why = of_json(bad).expect_err("not a record");
             assert!(why.starts_with("not a JSON record") && !why.contains("line 1"), "{why}");
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_text_come_as_base64() {
+        let line =
+            br#"{"key":{"base64":"/w=="},"value":{"base64":"AP4="},"headers":{"base64":{"base64":"gA=="}}}"#;
+        let expected = Record::new(&b"\0\xfe"[..]).key(&b"\xff"[..]).header("base64", &b"\x80"[..]);
+        assert_eq!(of_json(line), Ok(expected));
+        for (line, words) in [
+            (r#"{"value":{"base64":"?"}}"#, "wrong base64"),
+            (r#"{"value":{"base64":"/w==","more":1}}"#, "expected a string"),
+            (r#"{"value":{"city":"Bern"}}"#, "expected a string"),
+            (r#"{"value":"","headers":[[{"base64":"/w=="},"x"]]}"#, "name of a header"),
+        ] {
+            let why = of_json(line.as_bytes()).expect_err(line);
+            assert!(why.contains(words), "{line}: {why}");
         }
     }
 
