@@ -131,6 +131,11 @@ impl Disk {
         self.image.as_ref().map_or(&self.folder, |(_, mount)| mount)
     }
 
+    /// The tmpfs that holds the image of this disk, if it has one.
+    pub fn below(&self) -> Option<&Path> {
+        self.image.as_ref().and_then(|(file, _)| file.parent())
+    }
+
     /// Enlarges the disk while it is mounted.
     ///
     /// # Errors
@@ -196,8 +201,17 @@ impl Disk {
     /// # Errors
     /// The errors of unmounting, checking and mounting.
     pub fn repair(&self) -> anyhow::Result<()> {
+        self.repair_after(|| Ok(()))
+    }
+
+    /// As [`Disk::repair`]. Calls `prepare` when the filesystem is unmounted.
+    ///
+    /// # Errors
+    /// Also that of `prepare`.
+    pub fn repair_after(&self, prepare: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let Some((file, mount)) = &self.image else { anyhow::bail!("a tmpfs is never repaired") };
         mounts::unmount_now(mount)?;
+        prepare()?;
         // Status 1 means that errors were found and corrected (e2fsck(8)).
         if let Err(error) = program::run("fsck.ext4", &["-f", "-y", images::text(file)?])
             && !format!("{error:#}").contains("exit status: 1")

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
+
 use super::Scenario;
-use super::bars::{Bar, EVERY_PARTITION};
+use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE};
 use super::one_full::leader_full;
 use super::run::{Run, TOPIC, Whole};
 use crate::cluster::Topology;
+use crate::filler::Filler;
 use crate::nemesis::ballast::Ballast;
 use crate::rig::{Filesystem, VolumeSpec};
 
@@ -50,6 +53,22 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             EVERY_PARTITION,
         ])
         .whole(Whole::Exempt("the volume that failed stays out until its node starts again")),
+        Scenario::new(
+            "full-below-the-only-disk",
+            "another program fills the disk below the sparse image of the only node; default settings",
+            |run| Box::pin(full_below(run)),
+        )
+        .on(|| Topology {
+            spus: vec![vec![VolumeSpec::of_bytes(96 << 20).on(Filesystem::Thin)]],
+            ..Topology::default()
+        })
+        .without(&[
+            (Bar::Detect, "statvfs claims room to the end; the failed sync is the first sign"),
+            NO_REROUTE,
+            (Bar::Recover, "a failed volume comes back with a restart of the node"),
+            (Bar::LogLines, "it fails and does not return to Normal"),
+            EVERY_PARTITION,
+        ]),
     ]
 }
 
@@ -86,4 +105,24 @@ async fn thin_volume(run: &mut Run) -> anyhow::Result<()> {
     run.expect_flow("after a thin volume has failed").await;
     run.excuse(LIAR, "its volume holds what the image below it could not");
     Ok(())
+}
+
+/// No other node has the records, and writes into the page cache still succeed. So only a sync before each
+/// acknowledgement keeps the promise.
+async fn full_below(run: &mut Run) -> anyhow::Result<()> {
+    const SPU: u32 = 1;
+    run.default_topic().await?;
+    run.load(TOPIC, 500, 1_024).await?;
+    run.flows().await?;
+    let disk = run.cluster.disk(SPU).clone();
+    let filler = Filler::of_whole_tmpfs(disk.below().context("a thin disk has an image")?)?;
+    run.say("the disk below the image is full");
+    let failed = run.until(Duration::from_secs(60), |run| !run.writable(SPU)).await;
+    run.expect(failed.is_some(), || "a volume whose writes go nowhere is still called writable".to_owned());
+    run.cluster.check_alive()?;
+    run.kill(SPU);
+    // Room comes only after the unmount, so the page cache can't save what was not synced.
+    disk.repair_after(|| filler.remove())?;
+    run.say("the image has room again, and is checked");
+    run.start_again(SPU)
 }

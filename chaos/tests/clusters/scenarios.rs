@@ -7,6 +7,11 @@ fn a_full_leader_loses_nothing() {
     hold("a_full_leader_loses_nothing", "leader-full");
 }
 
+#[test]
+fn one_node_loses_nothing_when_the_disk_below_its_image_fills() {
+    hold("one_node_loses_nothing_when_the_disk_below_its_image_fills", "full-below-the-only-disk");
+}
+
 fn hold(test: &str, scenarios: &str) {
     let built = plimsoll_host::process::find_binary();
     assert!(built.is_ok(), "{built:?}");

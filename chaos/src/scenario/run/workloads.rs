@@ -29,6 +29,13 @@ impl Run {
         Ok(())
     }
 
+    /// Creates the judged topic with the default of every setting.
+    pub(in crate::scenario) async fn default_topic(&mut self) -> anyhow::Result<()> {
+        self.create_topic(TOPIC, TopicConfig::default()).await?;
+        self.topics.push(TOPIC.to_owned());
+        Ok(())
+    }
+
     /// Creates a topic whose records are not judged. Nothing is deleted under pressure unless `config` allows
     /// it.
     pub(in crate::scenario) async fn plain_topic(
@@ -42,6 +49,10 @@ impl Run {
         };
         let min_in_sync = if config.min_in_sync == 0 { 2 } else { config.min_in_sync };
         let config = TopicConfig { replicas: 3, min_in_sync, on_pressure: on_pressure.into(), ..config };
+        self.create_topic(name, config).await
+    }
+
+    async fn create_topic(&self, name: &str, config: TopicConfig) -> anyhow::Result<()> {
         self.client.admin().create_topic(name, config).await.with_context(|| format!("create {name}"))?;
         let led = |image: &MetadataImage| {
             image
