@@ -382,7 +382,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 74] = [
+    const FREE_TEXT: [&str; 75] = [
         "advertise",
         "allow-host",
         "audience",
@@ -401,6 +401,7 @@ mod tests {
         "exclude",
         "fallback-user-claim",
         "file",
+        "first-admin",
         "group",
         "groups",
         "groups-claim",

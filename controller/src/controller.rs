@@ -227,11 +227,12 @@ impl Controller {
         session_settings.check().map_err(ControllerError::Settings)?;
         let address = listener.local_addr().map_err(ControllerError::Listener)?;
         let id = raft_settings.id;
+        let has_first_admin = raft_settings.first_admin.is_some();
         let (raft, peer_service) =
             start(&host, raft_settings, parts.identity, parts.journal, parts.store, parts.disk).await?;
         let (stopping, stopped) = watch::channel(false);
         let vantage = peer_service.vantage(&host);
-        let gate = Gate::new(&host, access_of(raft.clone()));
+        let gate = Gate::new(&host, access_of(raft.clone(), has_first_admin));
         let (shared, queue) = Shared::new(
             host.clone(),
             gate.clone(),
@@ -331,12 +332,13 @@ fn check_room(disk: &SharedDisk, journal: &JournalSettings) -> Result<(), Contro
 }
 
 /// Users and permissions as this controller has applied them.
-fn access_of(raft: RaftHandle) -> AccessNow {
-    // A new controller has yet to hear of the cluster.
+fn access_of(raft: RaftHandle, has_first_admin: bool) -> AccessNow {
+    // A new controller has yet to hear of the cluster, and of its first administrator.
     let pending = Arc::new(Access::pending());
     Arc::new(move || {
         let state = &raft.view().state;
-        if state.cluster_id().is_some() { state.access().clone() } else { pending.clone() }
+        let awaits_admin = has_first_admin && state.access().since_index() == 0;
+        if state.cluster_id().is_some() && !awaits_admin { state.access().clone() } else { pending.clone() }
     })
 }
 

@@ -155,6 +155,16 @@ fn metrics_name_nothing_while_permissions_are_enforced_unless_monitoring_is_on()
 }
 
 #[test]
+fn a_cluster_with_a_first_administrator_is_never_open() {
+    let (cluster, mut server) = secured_with("first-admin", &["--first-admin", "admin"]);
+    assert!(cluster.ends(8, "Jane_Doe", &["topic", "delete", "secrets"]).contains("lacks the permission"));
+    assert!(!cluster.ends(0, "admin", &["events"]).contains("added the rule"), "it came with the cluster");
+    terminate(&mut server);
+    let (code, _, said) = plimsoll(&["config", "check", "standalone", "--first-admin", "admin"]);
+    assert!(code == 7 && said.contains("first_admin needs tls_ca"), "{code}: {said}");
+}
+
+#[test]
 fn the_first_entry_is_enforced_or_refused_and_the_last_goes_only_with_force() {
     let (cluster, mut server) = secured("first-and-last");
     let ends = |code, line: &str| cluster.ends(code, "admin", &line.split(' ').collect::<Vec<_>>());

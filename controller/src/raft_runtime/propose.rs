@@ -175,30 +175,39 @@ impl Node {
     }
 
     /// The first leader of a new or restored cluster proposes its identity. If two leaders do, the entry that is applied
-    /// first wins.
+    /// first wins. The first administrator follows at once. If that entry is lost, the next leader proposes it.
     pub(super) fn propose_bootstrap(&mut self) -> bool {
         let term = self.raw.raft.term;
+        let is_new = self.state.cluster_id().is_none();
+        let first_admin =
+            self.settings.first_admin.as_ref().filter(|_| self.state.access().since_index() == 0);
         let due = self.leads()
             && matches!(self.health, Health::Healthy)
             && self.applied.1 == term
-            && (self.state.cluster_id().is_none() || self.awaits_restore())
+            && (is_new || self.awaits_restore() || first_admin.is_some())
             && self.bootstrap_proposed_in != term;
         if !due {
             return false;
         }
+        let access = first_admin.map(|name| {
+            let rules = vec![v1::AccessRule::allowing(name, [v1::Operation::Admin])];
+            Change::SetAccess(v1::Access { rules, ..v1::Access::default() })
+        });
         self.bootstrap_proposed_in = term;
-        let (level, change) = match self.restore_change() {
-            Some(change) => (self.state.feature_level(), change),
-            None => (self.settings.feature_level, self.bootstrap_change()),
+        let (level, identity) = match is_new {
+            true => (self.settings.feature_level, Some(self.bootstrap_change())),
+            false => (self.state.feature_level(), self.restore_change()),
         };
-        let entry = v1::Entry {
-            rules: rules_of(level),
-            proposal_id: self.host.random.id16().to_vec().into(),
-            time_ms: self.host.clock.wall_ms(),
-            change: Some(change),
-            origin: None,
-        };
-        self.raw.propose(Vec::new(), entry.encode_to_vec()).is_ok()
+        identity.into_iter().chain(access).all(|change| {
+            let entry = v1::Entry {
+                rules: rules_of(level),
+                proposal_id: self.host.random.id16().to_vec().into(),
+                time_ms: self.host.clock.wall_ms(),
+                change: Some(change),
+                origin: None,
+            };
+            self.raw.propose(Vec::new(), entry.encode_to_vec()).is_ok()
+        })
     }
 
     fn bootstrap_change(&self) -> Change {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_host::config::Secret;
+use plimsoll_proto::access::check_name;
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::ControllerId;
 use plimsoll_proto::numbers::saturate;
@@ -51,6 +52,8 @@ pub struct RaftSettings {
     pub metadata_interval: Duration,
     /// Feature level of a new cluster. Default: the newest.
     pub feature_level: FeatureLevel,
+    /// Administrator of a cluster that has never had permissions. Until the entry is applied, no client is served. Default none.
+    pub first_admin: Option<String>,
 }
 
 impl RaftSettings {
@@ -74,6 +77,7 @@ impl RaftSettings {
             peer_token: None,
             metadata_interval: Duration::from_secs(2),
             feature_level: FeatureLevel::NEWEST,
+            first_admin: None,
         }
     }
 
@@ -111,6 +115,9 @@ impl RaftSettings {
         }
         if !self.feature_level.is_supported() {
             return Err(format!("feature_level must be from 1 to {}", FeatureLevel::NEWEST));
+        }
+        if let Some(name) = &self.first_admin {
+            check_name(name).map_err(|invalid| format!("first_admin: {invalid}"))?;
         }
         if self.peer_token.as_ref().is_some_and(Secret::is_empty) {
             return Err("peer_token must not be empty; to use no token, leave it out".to_owned());

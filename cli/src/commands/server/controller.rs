@@ -48,6 +48,7 @@ pub(crate) struct ControllerFile {
     pub(super) bootstrap: bool,
     pub(super) join: bool,
     pub(super) feature_level: u32,
+    pub(super) first_admin: Option<String>,
     pub(super) join_token: Option<Secret>,
     pub(super) spus: BTreeSet<u32>,
     pub(super) peer_token: Option<Secret>,
@@ -121,6 +122,13 @@ const KEYS: &[Key] = &[
         "Lets a controller with an empty data directory join a cluster by `controller add`; ignored later",
     ),
     key("feature_level", Kind::Number, "1", "Feature level of a new cluster; ignored later"),
+    key(
+        "first_admin",
+        Kind::Text,
+        "",
+        "Makes this user the administrator if the cluster has never had permissions, so a new cluster is closed from its start; give every controller the same",
+    )
+    .absent("none"),
     key("join_token", Kind::Secret, "", "Shared secret that storage nodes need to register")
         .absent("none: every node may register"),
     key(
@@ -270,6 +278,7 @@ impl Default for ControllerFile {
             bootstrap: false,
             join: false,
             feature_level: raft.feature_level.to_wire(),
+            first_admin: None,
             join_token: None,
             spus: BTreeSet::new(),
             peer_token: None,
@@ -410,6 +419,7 @@ impl ControllerFile {
         settings.bootstrap = self.bootstrap;
         settings.join = self.join;
         settings.raft.feature_level = FeatureLevel::from_wire(self.feature_level);
+        settings.raft.first_admin.clone_from(&self.first_admin);
         settings.store_program = Some(store_program());
         let journal = JournalSettings::FILE_BYTES_MIN..=JournalSettings::FILE_BYTES_MAX;
         if !journal.contains(&self.journal_bytes.0) || self.disk_full_bytes.0 < 1 << 20 {
@@ -429,7 +439,12 @@ impl ControllerFile {
             timeout: self.notify_timeout.0,
         };
         self.timings(&mut settings).map_err(wrong)?;
-        self.tls().map_err(|why| wrong(why.to_owned()))?;
+        let tls = self.tls().map_err(|why| wrong(why.to_owned()))?;
+        if self.first_admin.is_some() && tls.is_none() {
+            return Err(wrong(
+                "first_admin needs tls_ca, tls_cert and tls_key: nobody can log in without TLS".to_owned(),
+            ));
+        }
         let web = self.web_authorities(&settings.session.notify)?;
         Ok(Plan { settings, data_dir: self.data_dir.clone(), listen, web })
     }
