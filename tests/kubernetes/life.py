@@ -23,7 +23,7 @@ from testbed import disks
 
 NODES = ("spu-1", "spu-2", "spu-3")
 CONTROLLERS = ("controller-1", "controller-2", "controller-3")
-VALUES = SMALL | {"external": {"type": "NodePort"}}
+VALUES = SMALL | {"external": {"type": "NodePort"}, "insecure": {"inside": True, "outside": True}}
 
 
 class Life(Running):

@@ -12,7 +12,7 @@ from authority import Authority
 from container import ENTRYPOINT, Container, kill
 from machine import REPOSITORY, Json, attempt, run, wait_for
 from network import Place
-from release import CHART, NAME, Release, World
+from release import CHART, INSECURE, NAME, Release, World
 
 ISSUER: Json = {"tls": {"issuer": {"name": "test", "kind": "ClusterIssuer"}}}
 PERMISSIONS = [{"topic": "*", "allow": ["produce", "consume"]}, {"group": "*", "allow": ["group"]}]
@@ -64,10 +64,14 @@ MISTAKES: list[tuple[Json, str]] = [
     ({"nodes": {"cuont": 4}}, "cuont"),
     ({"nodes": {"count": 0}}, "/nodes/count"),
     ({"controllers": {"count": 2}}, "/controllers/count"),
-    ({"controllers": {"replaced": {"1": 2}}}, "never used"),
-    ({"controllers": {"replaced": {"7": 8}}}, "never used"),
+    ({"controllers": {"replaced": {"1": 2}}} | INSECURE, "never used"),
+    ({"controllers": {"replaced": {"7": 8}}} | INSECURE, "never used"),
     ({"restoreAs": "a" * 32}, "needs stopped"),
     ({"userId": 0}, "/userId"),
+    ({}, "insecure.inside"),
+    (ISSUER, "insecure.inside"),
+    ({"insecure": None}, "insecure.inside"),
+    ({"external": {"type": "NodePort"}} | INSECURE, "insecure.outside"),
     ({"users": USERS}, "users need tls"),
     ({"users": USERS[:1]} | ISSUER, "admin: true"),
     ({"external": {"type": "LoadBalancer", "host": "one.test"}}, "needs {n}"),
@@ -82,13 +86,17 @@ def wrong_values_are_refused(_: World) -> None:
     for values, named in MISTAKES:
         ended = attempt("helm", "template", CHART, "-f", "-", given=json.dumps(values))
         assert ended.returncode != 0 and named in ended.stderr, f"{values}: {ended.stderr}"
-    run("helm", "lint", "--strict", CHART)
-    assert "runAsUser" not in run("helm", "template", CHART, "--set", "userId=any")
-    assert "resize: 35%" in run("helm", "template", CHART, "--set", "nodes.storage.annotations.resize=35%")
+    run("helm", "lint", "--strict", CHART, "--set", "insecure.inside=true")
+    render = ("helm", "template", CHART, "--set", "insecure.inside=true", "--set")
+    assert "runAsUser" not in run(*render, "userId=any")
+    assert "resize: 35%" in run(*render, "nodes.storage.annotations.resize=35%")
+    assert "PLIMSOLL_MONITORING" in run(*render, "monitoring.enabled=true")
+    assert "PLIMSOLL_MONITORING" not in run(*render, "monitoring.enabled=false")
 
 
 def check(world: World, part: str) -> None:
     values, release = PARTS[part], Release(world, part)
+    values = values if "users" in values else values | INSECURE
     objects = release.validated(values)
     authority = Authority(world.folder / f"authority-{part}")
     authority.issue_rendered(release, objects)

@@ -15,6 +15,7 @@ from services import Services
 
 CHART = REPOSITORY / "deploy/helm/plimsoll"
 NAME = "plimsoll"
+INSECURE: Json = {"insecure": {"inside": True}}
 # XFS needs 300 MiB.
 SMALL: Json = {kind: {"storage": {"size": "320Mi"}} for kind in ("controllers", "nodes")}
 

@@ -16,8 +16,11 @@ def clients_log_in_inside_and_outside(world: World) -> None:
     authority.issue_rendered(release, release.validated(values))
     release.add_secret("password", {"password": PASSWORD})
     try:
-        release.install(values)
+        # The cluster is closed although the Job that makes the users has not run yet.
+        release.install(values, "--no-hooks")
         release.settle()
+        assert release.ask("user", "list")["enforcement"] == "on"
+        release.upgrade({})
         listed = release.ask("user", "list")
         assert listed["enforcement"] == "on"
         assert {user["name"] for user in listed["users"]} == {user["name"] for user in USERS}

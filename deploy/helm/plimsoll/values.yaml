@@ -58,9 +58,14 @@ tls:
 # - {name: app, secret: app-password, permissions: [{topic: "orders*", allow: [produce, consume]}]}
 users: []
 
+# The chart installs a cluster without TLS or without users only if you say so here.
+insecure:
+  inside: false  # everyone in Kubernetes may do everything; with TLS, everyone with a certificate of its authority
+  outside: false  # `external` without TLS: everyone who reaches these ports may do everything
+
 # For the Prometheus operator.
 monitoring:
-  enabled: false
+  enabled: false  # also lets the metrics name topics and groups to everyone who reaches the pods
   rules: true  # one release for each Prometheus needs them
   labels: {}
 

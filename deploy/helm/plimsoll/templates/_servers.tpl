@@ -120,6 +120,9 @@ spec:
             - {name: PLIMSOLL_LISTEN, value: "0.0.0.0:{{ .ports.plimsoll }}"}
             - {name: PLIMSOLL_ADVERTISE, value: "$(POD_NAME).{{ include "plimsoll.domain" $it }}:{{ .ports.plimsoll }}"}
             - {name: PLIMSOLL_HTTP_LISTEN, value: "0.0.0.0:{{ .ports.http }}"}
+            {{- if $.Values.monitoring.enabled }}
+            - {name: PLIMSOLL_MONITORING, value: "true"}
+            {{- end }}
             {{- if $tls }}
             - {name: PLIMSOLL_TLS_CA, value: /etc/plimsoll/tls/ca.crt}
             - {name: PLIMSOLL_TLS_CERT, value: /etc/plimsoll/tls/tls.crt}

@@ -33,6 +33,13 @@
 {{- if and $v.objectStore.secret $v.objectStore.role }}
 {{- fail "set only one of objectStore.secret and objectStore.role" }}
 {{- end }}
+{{- /* With --reuse-values, an older release lacks `insecure`. */}}
+{{- if not (or $v.users ($v.insecure).inside $v.tls.plaintextInside) }}
+{{- fail "without users, everyone who can connect may read and delete all records; set `users` with tls.issuer or tls.secret, or accept that with insecure.inside=true" }}
+{{- end }}
+{{- if and $v.external.type (not $tls) (not ($v.insecure).outside) }}
+{{- fail "without TLS, everyone who reaches the external ports may read and delete all records; set tls.issuer or tls.secret, or accept that with insecure.outside=true" }}
+{{- end }}
 
 {{- with lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) }}
 {{- if ne (len (splitList "," .data.PLIMSOLL_CONTROLLER)) (int $v.controllers.count) }}

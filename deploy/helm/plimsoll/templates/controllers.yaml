@@ -3,6 +3,8 @@
 - configMapRef: {name: {{ include "plimsoll.name" . }}-formed, optional: true}
 {{- end }}
 
+{{- $admins := list }}
+{{- range .Values.users }}{{ if .admin }}{{ $admins = append $admins .name }}{{ end }}{{ end }}
 {{- $members := list }}
 {{- $replacements := list }}
 {{- range untilStep 1 (int (add1 .Values.controllers.count)) 1 }}
@@ -23,6 +25,10 @@ data:
   PLIMSOLL_CONTROLLER: {{ join "," $members | quote }}
   # The ConfigMap "formed" overrides this.
   PLIMSOLL_BOOTSTRAP: "true"
+  {{- with $admins }}
+  # The cluster is closed before the Job has made the users.
+  PLIMSOLL_FIRST_ADMIN: {{ first . | quote }}
+  {{- end }}
 ---
 {{ include "plimsoll.servers" (dict
   "root" . "kind" "controller" "values" .Values.controllers

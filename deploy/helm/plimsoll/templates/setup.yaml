@@ -5,7 +5,7 @@
 {{- if not $formed }}
 {{- $steps = append $steps (dict "args" (list "cluster" "wait" "--spus" (toString (int .Values.nodes.count)))) }}
 {{- end }}
-{{- /* Administrators come first, because the first one turns the enforcement on. */}}
+{{- /* Administrators come first, because a cluster that had no users takes no other first entry. */}}
 {{- range $admin := list true false }}
 {{- range $.Values.users }}
 {{- if eq (.admin | default false) $admin }}
