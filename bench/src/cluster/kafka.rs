@@ -45,6 +45,7 @@ impl Node {
             partitions: 1,
             replicas: 1,
             min_in_sync: 1,
+            flush: plimsoll_client::FlushPolicy::Os.into(),
             retention_bytes: KEPT_BYTES,
             segment_bytes: SEGMENT_BYTES,
             ..Default::default()

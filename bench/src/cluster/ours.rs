@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_client::testkit::{TestCluster, TestClusterBuilder};
-use plimsoll_client::{Client, Delivery, Producer, Record, StartAt, TopicConfig};
+use plimsoll_client::{Client, Delivery, FlushPolicy, Producer, Record, StartAt, TopicConfig};
 use plimsoll_host::{Clock, Host};
 use tokio::sync::oneshot;
 
@@ -76,8 +76,10 @@ impl Ours {
         Ok(node.start()?)
     }
 
+    /// Creates a topic with one replica. It does not sync, unless `config` asks for that.
     pub(crate) async fn topic(&self, name: &str, config: TopicConfig) -> Result<()> {
-        let config = TopicConfig { replicas: 1, min_in_sync: 1, ..config };
+        let flush = config.flush().max(FlushPolicy::Os).into();
+        let config = TopicConfig { replicas: 1, min_in_sync: 1, flush, ..config };
         self.client.admin().create_topic(name, config).await?;
         Ok(())
     }

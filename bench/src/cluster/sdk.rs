@@ -39,7 +39,8 @@ struct Cost {
 }
 
 async fn measure(client: &Client, topic: &str) -> Result<Cost> {
-    let config = TopicConfig { partitions: 1, replicas: 1, min_in_sync: 1, ..Default::default() };
+    let flush = plimsoll_client::FlushPolicy::Os.into();
+    let config = TopicConfig { partitions: 1, replicas: 1, min_in_sync: 1, flush, ..Default::default() };
     client.admin().create_topic(topic, config).await?;
     let producer = client.producer(topic).build().await?;
     producer.send(Record::new("warm")).await?.await?;

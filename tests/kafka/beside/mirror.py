@@ -42,6 +42,12 @@ def records_in(side: Side, topic: str) -> int:
         return 0
 
 
+class UnsyncedCluster(Cluster):
+    def start_all(self) -> None:
+        super().start_all()
+        self.plimsoll("topic", "defaults", "set", "--flush", "os")
+
+
 def mib_s(program: Program, cluster: Cluster, topic: str, records: int) -> float:
     """Counts only the second half, so that the JVM is warm. A record has 1 KiB."""
     here = Side(cluster.servers)
@@ -91,7 +97,7 @@ def measure(binary: Path, builds: Path, folder: Path) -> None:
         for number in range(2 * ROUNDS):
             with (
                 tempfile.TemporaryDirectory() as own,
-                Cluster(binary, Path(own), 1, byte_limit=None) as cluster,
+                UnsyncedCluster(binary, Path(own), 1, byte_limit=None) as cluster,
                 running(ours(cluster, "few") if number % 2 else theirs(cluster, "few"), Path(own)) as program,
             ):
                 rates.append(mib_s(program, cluster, "few", records))
@@ -100,7 +106,7 @@ def measure(binary: Path, builds: Path, folder: Path) -> None:
         kafka.load("delete", topic="few")
         records = fill("many", 1000)
         with (
-            Cluster(binary, folder / "many", 1, byte_limit=None) as cluster,
+            UnsyncedCluster(binary, folder / "many", 1, byte_limit=None) as cluster,
             running(ours(cluster, "many"), folder) as program,
         ):
             figure("mirror_1000_partitions_mib_s", [mib_s(program, cluster, "many", records)])

@@ -85,6 +85,8 @@ class Servers:
 
 
 def of_plimsoll(clients: Clients, cluster: Cluster, certs: Path | None = None) -> Servers:
+    """From now on, new topics acknowledge without a sync, as those of Kafka do."""
+    cluster.plimsoll("topic", "defaults", "set", "--flush", "os")
     return Servers(clients, cluster.servers, list(cluster.running.values()), certs)
 
 
