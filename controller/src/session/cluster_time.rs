@@ -26,7 +26,7 @@ pub(super) struct ClockHeard {
     pub(super) at: Duration,
     /// Wall clock of the node.
     pub(super) wall_ms: u64,
-    /// Lead of that clock over cluster time when the node last ran.
+    /// Lead of that clock over the cluster time that the node expects from its last run.
     pub(super) was_ahead_ms: i64,
     /// Cluster time as the node continued it.
     pub(super) running_ms: u64,
@@ -110,9 +110,12 @@ impl ClusterTime {
         let own = self.steady.map(|steady| steady.ms_at(now));
         let running: Vec<u64> = heard.iter().filter_map(|clock| clock.running_at(now)).chain(own).collect();
         let agreed = if running.is_empty() {
-            // If clocks were corrected while all nodes were off, the recorded errors are wrong and may give
-            // no majority. The plain wall clocks decide then.
-            majority(resumed(now, own_wall_ms, heard), silent).or(date)
+            // If clocks were set while all nodes were off, the nodes may expect different times. The plain wall clocks
+            // decide then, unless half of the machines are past that time.
+            let mut resumed = resumed(now, own_wall_ms, heard);
+            resumed.sort_unstable();
+            let reached_ms = resumed[resumed.len() / 2];
+            majority(resumed, silent).or(date.map(|ms| ms.max(reached_ms)))
         } else {
             majority(running, 0)
         };
@@ -231,7 +234,16 @@ mod tests {
         let noted = ClockHeard { was_ahead_ms: DAY_MS.cast_signed(), ..fresh_wrong };
         let was_ahead = ClockHeard { was_ahead_ms: DAY_MS.cast_signed(), ..fresh };
         let was_behind = ClockHeard { was_ahead_ms: -DAY_MS.cast_signed(), ..fresh };
+        let behind = noon - 30 * DAY_MS;
+        let stopped = |ms: u64| ClockHeard { was_ahead_ms: -(ms - behind).cast_signed(), ..node(behind, 0) };
         for (what, own_wall_ms, heard, silent, agreed) in [
+            (
+                "all clocks are behind, and the nodes had stopped on different days",
+                behind,
+                vec![stopped(noon - DAY_MS), stopped(noon), stopped(wrong)],
+                0,
+                Some(noon),
+            ),
             ("nobody has registered", noon, vec![], 0, None),
             ("all start, this clock is wrong", wrong, vec![fresh, fresh, fresh], 0, Some(noon)),
             ("all start, one node's clock is wrong", noon, vec![fresh, fresh_wrong, fresh], 0, Some(noon)),

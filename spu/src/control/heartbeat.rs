@@ -175,15 +175,16 @@ impl Session<'_> {
         self.thread.node.control().heartbeat_sent(now);
         // After a pause of the whole process, send one heartbeat, not one for each missed interval.
         self.next_beat = (self.next_beat + self.thread.settings.heartbeat.interval).max(now);
+        let wall_ms = self.thread.controllers.host().clock.wall_ms();
         let request = v1::HeartbeatRequest {
             cluster_id: self.thread.settings.cluster_id.to_bytes(),
             spu_id: self.thread.settings.spu_id.0,
             incarnation: self.incarnation.0,
             sequence: self.sent.next(now),
             volumes: self.thread.node.volume_facts(),
-            wall_ms: self.thread.controllers.host().clock.wall_ms(),
+            wall_ms,
             running_ms: self.thread.node.cluster_ms().unwrap_or(0),
-            wall_was_ahead_ms: self.thread.node.control().clock_was_ahead_ms(),
+            wall_was_ahead_ms: self.thread.node.control().clock_ahead_ms(wall_ms),
             process: Some(self.thread.node.control().process_facts()),
             topic_sizes: self.thread.node.control().topic_sizes(),
             replicas: self.log_sizes.next(self.thread.node.control().reports_by_volume(), now),

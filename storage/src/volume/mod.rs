@@ -267,6 +267,18 @@ impl Volume {
         self.clock.ahead_ms()
     }
 
+    /// The latest cluster time of which the volume has a record: the one that it has saved, or that of an append.
+    pub fn reached_ms(&self) -> Option<u64> {
+        let appended =
+            self.partitions.logs.entries().map(|entry| entry.log().segments().active().last_append_ms);
+        appended.filter(|ms| *ms != crate::log::TIME_UNKNOWN).chain(self.registrations.reached_ms()).max()
+    }
+
+    /// Saves the cluster time for the next start, once a minute. Needs no space.
+    pub fn note_time(&mut self, cluster_ms: u64) {
+        self.registrations.note_time(cluster_ms, &mut self.cx.jobs);
+    }
+
     /// Notes that the wall clock is ahead of cluster time by `ahead_ms` at `now`. The value is written only
     /// if it has changed by more than drift.
     pub fn note_clock(&mut self, now: Duration, ahead_ms: i64) {

@@ -1,7 +1,7 @@
 //! Registrations of the node that a directory has seen.
 //!
 //! The file `runs` (two slots, see [`crate::slots`]): count 1, { nonce 16 }*, end of the last scrub 8
-//! (milliseconds since 1970, big-endian; 0 = never).
+//! (milliseconds since 1970, big-endian; 0 = never), a recent cluster time 8 (the same; 0 or absent = none).
 //!
 //! Before a node asks for a registration, each of its directories saves the nonce of that registration. The
 //! controllers remember the last nonce that they accepted. If a directory does not know that nonce, it is an
@@ -18,6 +18,8 @@ const FILE: &str = "runs";
 const NONCE_BYTES: usize = 16;
 /// Number of nonces that are kept: the last accepted one, and later ones of which the result is unknown.
 const NONCES_MAX: usize = plimsoll_proto::v1::VolumeFacts::KNOWN_NONCES_MAX;
+/// The cluster time is saved again when it has moved this far.
+const TIME_STEP_MS: u64 = 60_000;
 
 /// Nonce of a registration of the node.
 pub type RunNonce = [u8; NONCE_BYTES];
@@ -27,6 +29,7 @@ pub(crate) struct Registrations {
     file: MetadataFile,
     nonces: Vec<RunNonce>,
     scrubbed_ms: Option<u64>,
+    reached_ms: Option<u64>,
 }
 
 impl Registrations {
@@ -37,10 +40,15 @@ impl Registrations {
     /// look like an old copy.
     pub(crate) fn open(disk: &dyn Disk) -> Result<Self, DiskError> {
         let (slots, payload) = SlotFile::open_or_absent(disk, FILE, MAGIC)?;
-        let (nonces, scrubbed_ms) = decode(&payload.unwrap_or_default());
+        let (nonces, [scrubbed_ms, reached_ms]) = decode(&payload.unwrap_or_default());
         let written =
             |volume: &mut Volume, written| volume.registrations.file.written(written, &mut volume.cx.jobs);
-        Ok(Self { file: MetadataFile::new(slots, Owner { syncs_dir: false, written }), nonces, scrubbed_ms })
+        Ok(Self {
+            file: MetadataFile::new(slots, Owner { syncs_dir: false, written }),
+            nonces,
+            scrubbed_ms,
+            reached_ms,
+        })
     }
 
     pub(crate) fn nonces(&self) -> &[RunNonce] {
@@ -49,6 +57,10 @@ impl Registrations {
 
     pub(crate) fn scrubbed_ms(&self) -> Option<u64> {
         self.scrubbed_ms
+    }
+
+    pub(crate) fn reached_ms(&self) -> Option<u64> {
+        self.reached_ms
     }
 
     pub(crate) fn is_saving(&self) -> bool {
@@ -76,23 +88,32 @@ impl Registrations {
         self.save(jobs);
     }
 
+    pub(crate) fn note_time(&mut self, cluster_ms: u64, jobs: &mut JobQueue) {
+        if self.reached_ms.unwrap_or(0).abs_diff(cluster_ms) >= TIME_STEP_MS {
+            self.reached_ms = Some(cluster_ms);
+            self.save(jobs);
+        }
+    }
+
     fn save(&mut self, jobs: &mut JobQueue) {
         let count = u8::try_from(self.nonces.len()).expect("bounded");
         let mut payload: Vec<u8> =
             std::iter::once(count).chain(self.nonces.iter().flatten().copied()).collect();
         payload.extend(self.scrubbed_ms.unwrap_or(0).to_be_bytes());
+        payload.extend(self.reached_ms.unwrap_or(0).to_be_bytes());
         self.file.write(payload, jobs);
     }
 }
 
-fn decode(payload: &[u8]) -> (Vec<RunNonce>, Option<u64>) {
-    let nothing = (Vec::new(), None);
+fn decode(payload: &[u8]) -> (Vec<RunNonce>, [Option<u64>; 2]) {
+    let nothing = (Vec::new(), [None; 2]);
     let Some((count, rest)) = payload.split_first() else { return nothing };
     let count = usize::from(*count).min(NONCES_MAX);
-    let Some((nonces, scrubbed)) = rest.split_at_checked(count * NONCE_BYTES) else { return nothing };
-    let scrubbed_ms = scrubbed.first_chunk().map(|ms| u64::from_be_bytes(*ms)).filter(|ms| *ms > 0);
+    let Some((nonces, times)) = rest.split_at_checked(count * NONCE_BYTES) else { return nothing };
+    let time =
+        |at: usize| times.get(at..)?.first_chunk().map(|ms| u64::from_be_bytes(*ms)).filter(|ms| *ms > 0);
     let nonces = nonces.chunks_exact(NONCE_BYTES).filter_map(|nonce| nonce.try_into().ok());
-    (nonces.collect(), scrubbed_ms)
+    (nonces.collect(), [0, 8].map(time))
 }
 
 #[cfg(test)]
@@ -122,7 +143,7 @@ mod tests {
     #[test]
     fn an_unreadable_file_knows_nothing() {
         for payload in [&[][..], &[3], &[1, 2, 3], &[0; 40]] {
-            assert_eq!(decode(payload), (Vec::new(), None), "{payload:?}");
+            assert_eq!(decode(payload), (Vec::new(), [None; 2]), "{payload:?}");
         }
     }
 }

@@ -170,9 +170,10 @@ impl ControlHandle<'_> {
         self.node.shared().time.send_if_modified(|time| time.hear(now, heard));
     }
 
-    /// Milliseconds by which the wall clock was ahead of cluster time in the last run of this node.
-    pub fn clock_was_ahead_ms(self) -> i64 {
-        self.node.shared().time.borrow().was_ahead_ms()
+    /// Milliseconds by which a wall clock that shows `wall_ms` is ahead of cluster time, or of this node's estimate of it.
+    pub fn clock_ahead_ms(self, wall_ms: u64) -> i64 {
+        let ms = self.node.shared().time.borrow().guess(self.node.clock().now(), wall_ms);
+        wall_ms.wrapping_sub(ms).cast_signed()
     }
 
     /// Sizes of topics with a limit, for the next heartbeat.

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::steady::Steady;
+use plimsoll_proto::numbers::millis;
+use plimsoll_proto::steady::{CLOCKS_DIFFER, Steady};
 
 /// A time that a controller reports, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub(crate) struct ClusterTime {
     steady: Option<Steady>,
     /// Milliseconds by which the wall clock was ahead of cluster time in the last run of this node.
     was_ahead_ms: i64,
+    /// The latest time of the last run, continued since the start of this one. Cluster time is no earlier.
+    reached: Option<Steady>,
 }
 
 impl ClusterTime {
@@ -29,23 +32,31 @@ impl ClusterTime {
         self.steady.map(|steady| steady.ms_at(now))
     }
 
-    pub(crate) fn was_ahead_ms(&self) -> i64 {
-        self.was_ahead_ms
-    }
-
-    /// Takes the difference that a volume has saved in the last run. A replaced disk has none, so the largest
-    /// difference counts.
-    pub(crate) fn remember(&mut self, was_ahead_ms: i64) {
+    /// Takes the time and the difference that a volume has saved in the last run. A replaced disk has none, so the
+    /// latest time and the largest difference count.
+    pub(crate) fn remember(&mut self, now: Duration, reached_ms: Option<u64>, was_ahead_ms: i64) {
+        let reached_ms = reached_ms.max(self.reached.map(|reached| reached.ms_at(now)));
+        self.reached = reached_ms.map(|ms| Steady::new(now, ms));
         if was_ahead_ms.unsigned_abs() > self.was_ahead_ms.unsigned_abs() {
             self.was_ahead_ms = was_ahead_ms;
         }
     }
 
     /// Returns the cluster time. While it is unknown, returns an estimate: the wall clock minus its last
-    /// known error.
+    /// known error, but no earlier than the last run.
+    ///
+    /// A clock that was behind in the last run may have been set right since. That looks like a long pause, so such a clock
+    /// can't tell how long the node was off.
     pub(crate) fn guess(&self, now: Duration, wall_ms: u64) -> u64 {
-        let by_wall = || wall_ms.saturating_add_signed(self.was_ahead_ms.saturating_neg());
-        self.ms_at(now).unwrap_or_else(by_wall)
+        self.ms_at(now).unwrap_or_else(|| {
+            let was_behind = self.was_ahead_ms < -millis(CLOCKS_DIFFER).cast_signed();
+            let by_wall = wall_ms.saturating_add_signed(self.was_ahead_ms.saturating_neg());
+            match self.reached.map(|reached| reached.ms_at(now)) {
+                Some(reached_ms) if was_behind => reached_ms,
+                Some(reached_ms) => reached_ms.max(by_wall),
+                None => by_wall,
+            }
+        })
     }
 
     /// Takes a time that a controller reports. Returns true if it was set as the new time. The volumes must
@@ -86,11 +97,32 @@ mod tests {
         assert_eq!(time.guess(secs(1), NOON_MS), NOON_MS);
         // One of three volumes has a new disk, which has saved no difference.
         for ahead_ms in [0, -DAY_MS.cast_signed(), 0] {
-            time.remember(ahead_ms);
+            time.remember(secs(0), None, ahead_ms);
         }
         assert_eq!(time.guess(secs(1), NOON_MS), NOON_MS + DAY_MS);
         time.hear(secs(1), TimeHeard::Agreed(NOON_MS));
         assert_eq!(time.guess(secs(2), 5), NOON_MS + 1000);
+    }
+
+    #[test]
+    fn a_start_neither_goes_back_nor_counts_the_correction_of_a_clock_as_a_pause() {
+        let day = DAY_MS.cast_signed();
+        // The last run ended at noon. Each case: the error of the clock then, the clock now, and the time that counts.
+        for (what, was_ahead_ms, wall_days, days) in [
+            ("a day off", 0, 1, 1),
+            ("the clock is behind", 0, -30, 0),
+            ("it is still behind", -30 * day, -29, 0),
+            ("it was behind, and is right again", -30 * day, 1, 0),
+            ("it is still ahead", 30 * day, 31, 1),
+            ("it was ahead, and is right again", 30 * day, 1, 0),
+        ] {
+            let mut time = ClusterTime::default();
+            for reached_ms in [Some(NOON_MS - DAY_MS), Some(NOON_MS), None] {
+                time.remember(secs(1), reached_ms, was_ahead_ms);
+            }
+            let at = |days: i64| NOON_MS.saturating_add_signed(days * day) + 1000;
+            assert_eq!(time.guess(secs(2), at(wall_days)), at(days), "{what}");
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{self, Acks};
 
-use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led};
+use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, restart};
 use crate::runtime::{FetchFrom, FetchJob, ProduceJob, ProduceResult, TimeHeard, VolumeTuning};
 
 const CAPACITY: u64 = 64 << 20;
@@ -127,6 +127,31 @@ async fn no_record_is_old_before_the_time_is_known_nor_because_of_it() {
         node.cluster.node(1).handle.control().hear_time(TimeHeard::Agreed(NOON_MS));
         node.delete_what_is_old().await;
         assert_eq!(node.offsets(PARTITION).await.0, Offset::ZERO, "a clock {hours} h ahead");
+    }
+}
+
+/// The node reports its clock as the controllers need it for their vote, and gets the result.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_with_a_clock_that_is_behind_turns_the_time_neither_back_nor_ahead() {
+    let mut node = Clocked::new().await;
+    node.cluster.node(1).handle.control().hear_time(TimeHeard::Agreed(NOON_MS));
+    for days in [-30, 0] {
+        // The second record is written after a tick, at which the volume has saved the time.
+        for _ in 0..2 {
+            node.cluster.publish();
+            assert!(matches!(node.produce(MARKER).await, ProduceResult::Ack(_)));
+            node.delete_what_is_old().await;
+        }
+        restart(&mut node.cluster, 1, |_| node.wall.set(days * 24 * HOUR_MS)).await;
+        let control = node.cluster.node(1).handle.control();
+        let wall_ms = node.cluster.host.clock.wall_ms();
+        let voted_ms = wall_ms.saturating_add_signed(-control.clock_ahead_ms(wall_ms));
+        assert!(voted_ms.abs_diff(NOON_MS) < 60_000, "{voted_ms} with a clock that is {days} days ahead");
+        control.hear_time(TimeHeard::Agreed(voted_ms));
+        for partition in [PARTITION, MARKER] {
+            let topic = node.cluster.image.topics.get_mut(&partition.topic_id).expect("there");
+            topic.partitions[0].leader_incarnation = 11;
+        }
     }
 }
 

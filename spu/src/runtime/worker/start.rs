@@ -128,7 +128,7 @@ impl Start {
     ) -> (Worker, WorkerHandle) {
         let Self { host, shared, disk, .. } = self;
         shared.time.send_if_modified(|time| {
-            time.remember(volume.clock_ahead_ms());
+            time.remember(now, volume.reached_ms(), volume.clock_ahead_ms());
             false
         });
         let (produce, produce_queue) = mpsc::channel(PRODUCE_QUEUE);

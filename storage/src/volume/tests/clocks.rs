@@ -158,6 +158,24 @@ fn records_of_a_known_time_are_kept_while_the_time_of_now_is_not() {
     assert_eq!(offsets(&volume), (0, 200));
 }
 
+#[test]
+fn a_volume_remembers_the_latest_time_that_it_has_saved_or_appended_at() {
+    let disk = MemoryDisk::new(MemoryDiskSettings::plain(CAPACITY));
+    let reopened = |volume: Driver| {
+        volume.close(WALL_MS).unwrap();
+        Driver::open(shared(&disk), settings(), START, None).unwrap().0
+    };
+    let (mut volume, _) = open(shared(&disk), START);
+    assert_eq!(volume.reached_ms(), None);
+    volume.create_partition(partition(0), hourly(), START).unwrap();
+    append(&mut volume, 0, START, WALL_MS);
+    let mut volume = reopened(volume);
+    assert_eq!(volume.reached_ms(), Some(WALL_MS), "earlier versions have saved no time");
+    volume.note_time(WALL_MS + DAY_MS);
+    volume.run_jobs();
+    assert_eq!(reopened(volume).reached_ms(), Some(WALL_MS + DAY_MS));
+}
+
 /// The records were written by a version that trusted a clock one year ahead.
 #[test]
 fn records_from_the_future_are_kept_no_longer_than_others() {

@@ -151,14 +151,15 @@ impl DiskWatch {
         }
     }
 
-    /// Tells the volume the cluster time when it becomes known or is set again. Also tells it the error of
-    /// the wall clock.
+    /// Tells the volume the cluster time when it becomes known or is set again. Also lets it save that
+    /// time and the error of the wall clock.
     fn synchronise(&mut self, context: &Context, volume: &mut Volume, now: Duration) {
         let changed = self.cluster_time.has_changed().unwrap_or(false);
         let Some(ms) = self.cluster_time.borrow_and_update().ms_at(now) else { return };
         if changed {
             volume.synchronise(now, ms);
         }
+        volume.note_time(ms);
         let ahead_ms = i128::from(context.clock.wall_ms()) - i128::from(ms);
         volume.note_clock(now, i64::try_from(ahead_ms).unwrap_or(0));
     }
