@@ -5,6 +5,7 @@ mod copied;
 mod handing_over;
 mod many;
 mod quiet;
+mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Offsets of groups that lie beyond the end of a log which came back shorter (`docs/rfcs/0058-recovery.md`). Pure.
 
+use std::collections::BTreeMap;
+
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::queue::OffsetMetadata as _;
@@ -21,22 +23,28 @@ pub(crate) fn lowered_to(value: &OffsetValue, end: Offset) -> Option<OffsetValue
     })
 }
 
+/// The notes of this node's own leaders that the metadata does not have yet.
+pub(super) type OwnNotes = BTreeMap<PartitionId, ShortenedLog>;
+
 /// The offsets of a group that must fall: each partition with its stored and its new value.
 pub(super) fn outdated(
+    own: &OwnNotes,
     image: &MetadataImage,
     group: &GroupOffsets,
 ) -> Vec<(PartitionId, OffsetValue, OffsetValue)> {
     let lowered = |(partition, value): (&PartitionId, &OffsetValue)| {
-        Some((*partition, value.clone(), lowered(value, shortened(image, partition)?)?))
+        let new = notes(own, image, partition).find_map(|log| lowered(value, log))?;
+        Some((*partition, value.clone(), new))
     };
     group.offsets.iter().filter_map(lowered).collect()
 }
 
 /// Dates a new commit after the loss, even if the clock of its coordinator lags.
-pub(super) fn keep_new(image: &MetadataImage, change: &mut Change) {
+pub(super) fn keep_new(own: &OwnNotes, image: &MetadataImage, change: &mut Change) {
     let keep = |partition: &PartitionId, value: &mut OffsetValue| {
-        if let Some(log) = shortened(image, partition).filter(|log| lowered(value, log).is_some()) {
-            value.committed_ms = log.at_ms.saturating_add(1);
+        let lowering = notes(own, image, partition).filter(|log| lowered(value, log).is_some());
+        if let Some(at_ms) = lowering.map(|log| log.at_ms).max() {
+            value.committed_ms = at_ms.saturating_add(1);
         }
     };
     if let Change::Offset { partition, value: Some(value), .. } = change {
@@ -46,12 +54,18 @@ pub(super) fn keep_new(image: &MetadataImage, change: &mut Change) {
     }
 }
 
-fn shortened<'a>(image: &'a MetadataImage, partition: &PartitionId) -> Option<&'a ShortenedLog> {
-    image.partition(partition)?.shortened.as_deref()
+fn notes<'a>(
+    own: &'a OwnNotes,
+    image: &'a MetadataImage,
+    partition: &PartitionId,
+) -> impl Iterator<Item = &'a ShortenedLog> + use<'a> {
+    let noted = image.partition(partition).and_then(|info| info.shortened.as_deref());
+    noted.into_iter().chain(own.get(partition))
 }
 
 fn lowered(value: &OffsetValue, log: &ShortenedLog) -> Option<OffsetValue> {
-    if value.committed_ms > log.at_ms {
+    // The epoch of a commit proves that it is new, even if clocks differ. The largest value stands for Kafka's epoch 0.
+    if value.committed_ms > log.at_ms || (log.leader_epoch..u32::MAX).contains(&value.leader_epoch.0) {
         return None;
     }
     lowered_to(value, Offset::new(log.end).ok()?)
@@ -84,6 +98,21 @@ mod tests {
                 expected,
                 "{value:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_commit_of_a_record_from_the_shorter_log_stays_whatever_its_time() {
+        let log = ShortenedLog { leader_epoch: 3, end: 100, at_ms: 50 };
+        for (epoch, falls) in [(0, true), (2, true), (3, false), (4, false), (u32::MAX, true)] {
+            let value = OffsetValue {
+                offset: Offset::new(101).expect("a small offset"),
+                leader_epoch: LeaderEpoch(epoch),
+                owner_epoch: 1,
+                committed_ms: 49,
+                metadata: String::new(),
+            };
+            assert_eq!(lowered(&value, &log).is_some(), falls, "epoch {epoch}");
         }
     }
 }

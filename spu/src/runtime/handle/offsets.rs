@@ -9,6 +9,7 @@ use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::v1::{self, ErrorDetail, produce_response};
 use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetValue, PendingOffsets, StoredTransactions};
 use tokio::sync::oneshot;
@@ -139,9 +140,9 @@ impl<'a> OffsetsHandle<'a> {
         condition: Option<Condition>,
         timeout: Duration,
     ) -> Result<(), ErrorDetail> {
-        let image = self.node.metadata();
-        changes.iter_mut().for_each(|change| lowering::keep_new(&image, change));
-        drop(image);
+        self.with_notes(|own, image| {
+            changes.iter_mut().for_each(|change| lowering::keep_new(own, image, change))
+        });
         let worker = self.node.worker_of(&led.partition)?;
         let (reply, answer) = oneshot::channel();
         let deadline = self.node.clock().now() + timeout;
@@ -189,12 +190,10 @@ impl<'a> OffsetsHandle<'a> {
     ) -> Result<BTreeMap<String, Arc<GroupOffsets>>, ErrorDetail> {
         loop {
             let groups = self.read(led, |reply| Wanted::Groups(group.clone(), reply), timeout).await?;
-            let image = self.node.metadata();
             let mut is_current = true;
             for (name, stored) in &groups {
-                for part in
-                    lowering::outdated(&image, stored).chunks(keys_deleted_at_once(name).min(LOWERED_AT_ONCE))
-                {
+                let outdated = self.with_notes(|own, image| lowering::outdated(own, image, stored));
+                for part in outdated.chunks(keys_deleted_at_once(name).min(LOWERED_AT_ONCE)) {
                     is_current = false;
                     Box::pin(self.lower(led, name, part.to_vec(), timeout)).await?;
                 }
@@ -203,6 +202,12 @@ impl<'a> OffsetsHandle<'a> {
                 return Ok(groups);
             }
         }
+    }
+
+    /// A note leaves the node's own ones when the metadata has it. So the metadata is read second.
+    fn with_notes<T>(self, look: impl FnOnce(&lowering::OwnNotes, &MetadataImage) -> T) -> T {
+        let own = self.node.shared().shortened.lock().ignore_poison();
+        look(&own, &self.node.metadata())
     }
 
     /// Replaces stored values by lower ones, unless the group has committed meanwhile.

@@ -14,7 +14,7 @@ pub(crate) mod waiting_room;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use plimsoll_host::OpenFiles;
 use plimsoll_host::memory::Assessment;
@@ -62,6 +62,8 @@ pub(crate) struct Shared {
     pub(crate) time: watch::Sender<ClusterTime>,
     /// The lowest offsets that active groups still have to read.
     pub(crate) group_floors: watch::Sender<GroupFloors>,
+    /// Logs that may have come back shorter, until the metadata says so.
+    pub(crate) shortened: Mutex<BTreeMap<PartitionId, v1::ShortenedLog>>,
     /// Set while a topic that keeps unread records is near its limit. The node then asks for the floors more often.
     pub(crate) wants_floors: AtomicBool,
     /// Grows whenever a worker has applied metadata. The replicas may then follow other leaders.
@@ -103,6 +105,7 @@ impl Shared {
             lease: watch::Sender::new(Lease::new()),
             time: watch::Sender::new(ClusterTime::default()),
             group_floors: watch::Sender::new(GroupFloors::default()),
+            shortened: Mutex::default(),
             wants_floors: AtomicBool::new(false),
             following: watch::Sender::new(0),
             followers_synced: watch::Sender::new(()),

@@ -499,7 +499,7 @@ impl Worker {
                 facts.replica_stops_total = self.followers.stops();
                 facts.remote = self.uploads.facts(logs);
                 facts.refill = self.refills.summary();
-                facts.shortened = self.shortened.reports();
+                facts.shortened = ShortenedLogs::reports(logs);
                 self.repairs.show(logs, facts, now);
                 self.scrubbing.show(logs, facts);
             },
