@@ -96,7 +96,7 @@ impl TestBroker {
         };
         let (node, _) = Node::open(host.clone(), settings).await.expect("the node opens");
         prepare(&node);
-        let groups = GroupService::new(host.clone(), node.clone(), Duration::from_secs(3600));
+        let groups = GroupService::new(host.clone(), node.clone(), Some(Duration::from_secs(3600)));
         node.control().set_incarnation(CLUSTER, Incarnation(INCARNATION));
         node.control().heartbeat_answered(host.clock.now());
         node.control().apply_metadata(Arc::new(image(&node.volume_facts()[0].volume_id)));

@@ -1,10 +1,13 @@
-//! Finds the offsets that are no longer needed, by the rules of Apache Kafka. Pure.
+//! Finds the offsets that are no longer needed. Pure. If an operator has set the retention time, the rules are those of Apache Kafka:
 //!
 //! | an offset | goes |
 //! |---|---|
 //! | of a deleted topic | at once |
 //! | of a group without members | after the retention time, from its commit or from the last member, whichever is later |
 //! | of a topic to which no member subscribes | after the retention time, from its commit |
+//!
+//! By default, an offset of an existing topic only becomes *dormant* after that time, because a consumer that returns would
+//! otherwise skip its records. Dormant offsets go when their store needs the room, the oldest first.
 //!
 //! A pending offset counts as a commit, because the group needs its old offset if the transaction aborts. So a transaction that
 //! hangs delays the expiry by the retention time at most.
@@ -17,6 +20,7 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::numbers::millis;
 use plimsoll_storage::offsets::{GroupOffsets, OffsetValue, PendingOffsets};
 
+const DORMANT_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Number of checks within the retention time.
 const LOOKS: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -48,15 +52,23 @@ impl Reading {
 #[derive(Debug)]
 pub(super) struct Expiry {
     keep: Duration,
+    /// True if an operator has set `keep`.
+    is_set: bool,
     next: Duration,
     /// Topics that this node has lately seen disappear, with the time.
     deleted: BTreeMap<TopicId, Duration>,
 }
 
 impl Expiry {
-    /// Keeps the offsets of dead groups for `keep`. The first check is due some time after `now`.
-    pub(super) fn new(keep: Duration, now: Duration) -> Self {
-        Self { keep, next: now.saturating_add(pause(keep)), deleted: BTreeMap::new() }
+    /// The first check is due some time after `now`.
+    pub(super) fn new(retention: Option<Duration>, now: Duration) -> Self {
+        let keep = retention.unwrap_or(DORMANT_AFTER);
+        Self {
+            keep,
+            is_set: retention.is_some(),
+            next: now.saturating_add(pause(keep)),
+            deleted: BTreeMap::new(),
+        }
     }
 
     /// Makes the next check due at this time, or earlier.
@@ -64,19 +76,28 @@ impl Expiry {
         self.next = self.next.min(time);
     }
 
-    /// Notes the topics that were deleted between two versions of the metadata. A check is then due.
+    /// Notes the topics that were deleted between two versions of the metadata. A check is then due. So it is after the note
+    /// of a shortened log: reading lowers the offsets, which must happen before the next note replaces this one.
     pub(super) fn follow(&mut self, before: &MetadataImage, after: &MetadataImage, now: Duration) {
         self.deleted.retain(|_, at| now.saturating_sub(*at) < 2 * UNKNOWN_TOPIC_GRACE);
         if after.version <= before.version {
             return;
         }
-        for topic in before.topics.keys().filter(|topic| !after.topics.contains_key(topic)) {
-            self.deleted.insert(*topic, now);
+        for (id, was) in &before.topics {
+            match after.topics.get(id) {
+                Some(is)
+                    if was.partitions.iter().zip(&is.partitions).all(|(a, b)| a.shortened == b.shortened) =>
+                {
+                    continue;
+                }
+                Some(_) => {}
+                None => drop(self.deleted.insert(*id, now)),
+            }
             self.look_by(now);
         }
     }
 
-    /// Keeps only those offsets of a group that shall go. `before_ms` is from [`Self::look`].
+    /// Keeps only those offsets of a group whose time is over. `before_ms` is from [`Self::look`].
     pub(super) fn pick(
         &self,
         kept: &mut GroupOffsets,
@@ -96,6 +117,17 @@ impl Expiry {
             }
             None => self.is_deleted(partition.topic_id, value, before_ms),
         });
+    }
+
+    /// Takes the [`last_commit_ms`] of each group whose offsets are past their time. Those from the returned time on stay.
+    /// A store that needs room loses the older half.
+    pub(super) fn dormant_from_ms(&self, mut last_commits: Vec<u64>, needs_room: bool) -> u64 {
+        if self.is_set {
+            return u64::MAX;
+        }
+        last_commits.sort_unstable();
+        let middle = last_commits.get(last_commits.len().saturating_sub(1) / 2);
+        middle.filter(|_| needs_room).map_or(0, |ms| ms.saturating_add(1))
     }
 
     /// The partitions of deleted topics in which a group has pending offsets.
@@ -134,6 +166,13 @@ impl Expiry {
 
 fn pause(keep: Duration) -> Duration {
     (keep / LOOKS).min(PAUSE_MAX)
+}
+
+/// The time of the last commit of a group in a topic that exists.
+pub(super) fn last_commit_ms(kept: &GroupOffsets, image: &MetadataImage) -> Option<u64> {
+    let existing =
+        kept.offsets.iter().filter(|(partition, _)| image.topics.contains_key(&partition.topic_id));
+    existing.map(|(_, value)| value.committed_ms).max()
 }
 
 /// Returns whether a group has no members and its log entries show no change since `before_ms`.
@@ -187,7 +226,7 @@ mod tests {
     #[test]
     fn groups_are_looked_at_in_time_and_only_when_the_time_is_known() {
         let start_ms = 20_000 * DAY_MS;
-        let mut expiry = Expiry::new(days(7), Duration::ZERO);
+        let mut expiry = Expiry::new(None, Duration::ZERO);
         let hour = Duration::from_secs(3600);
         for (now, cluster_ms, before_ms) in [
             (Duration::ZERO, Some(start_ms), None),
@@ -217,7 +256,7 @@ mod tests {
 
     #[test]
     fn an_old_offset_expires_unless_a_member_may_read_its_topic() {
-        let expiry = Expiry::new(days(7), Duration::ZERO);
+        let expiry = Expiry::new(None, Duration::ZERO);
         let topics = |name: &str| Reading::Topics([name.to_owned()].into());
         for (changed, reading, expected) in [
             (None, Reading::Nothing, &[0][..]),
@@ -238,7 +277,7 @@ mod tests {
 
     #[test]
     fn offsets_go_with_their_topic_but_not_because_the_metadata_is_behind() {
-        let (mut expiry, now) = (Expiry::new(days(7), Duration::ZERO), Duration::from_secs(1));
+        let (mut expiry, now) = (Expiry::new(None, Duration::ZERO), Duration::from_secs(1));
         let kept = || group(&[6 * DAY_MS, 7 * DAY_MS], Some((20, true)));
         expiry.follow(&image(2, true), &image(1, false), now);
         assert_eq!(picked(&expiry, kept(), &Reading::Unknown, false), [0], "the topic may be new");
@@ -246,6 +285,23 @@ mod tests {
         expiry.follow(&image(2, true), &image(3, false), now);
         assert_eq!(picked(&expiry, kept(), &Reading::Unknown, false), [0, 1]);
         assert!(expiry.look(now, Some(DAY_MS)).is_some());
+    }
+
+    #[test]
+    fn the_note_of_a_shortened_log_makes_a_check_due() {
+        let noted = |version, leader_epoch| {
+            let shortened =
+                Some(Box::new(plimsoll_proto::v1::ShortenedLog { leader_epoch, end: 0, at_ms: 0 }));
+            let mut image = image(version, true);
+            let topic = image.topics.get_mut(&TopicId([1; 16])).expect("one topic");
+            topic.partitions.push(plimsoll_proto::v1::PartitionInfo { shortened, ..Default::default() });
+            image
+        };
+        let (mut expiry, now) = (Expiry::new(None, Duration::ZERO), Duration::from_secs(1));
+        for (epoch, is_due) in [(1, false), (2, true)] {
+            expiry.follow(&noted(1, 1), &noted(2, epoch), now);
+            assert_eq!(expiry.look(now, Some(DAY_MS)).is_some(), is_due);
+        }
     }
 
     #[test]

@@ -333,7 +333,7 @@ impl Groups {
         let mut all = Vec::new();
         for (led, members) in members {
             let kept = self.node.offsets().read_offsets(led, None, READ_MAX).await?;
-            all.push(Coordinated { index: led.partition.index, members, kept });
+            all.push(Coordinated { store: led.partition, members, kept });
         }
         Ok(all)
     }
@@ -344,8 +344,8 @@ impl Groups {
     /// [`ErrorDetail`].
     pub async fn list(&self) -> Result<v1::ListGroupsResponse, ErrorDetail> {
         let mut response = v1::ListGroupsResponse::default();
-        for Coordinated { index, members, kept } in self.all().await? {
-            response.partitions.push(index);
+        for Coordinated { store, members, kept } in self.all().await? {
+            response.partitions.push(store.index);
             let names: BTreeSet<&String> = members.keys().chain(kept.keys()).collect();
             for name in names {
                 let kept = kept.get(name);
@@ -417,7 +417,7 @@ impl Groups {
 
 /// The groups of one partition.
 pub(super) struct Coordinated {
-    pub(super) index: u32,
+    pub(super) store: PartitionId,
     pub(super) members: BTreeMap<String, usize>,
     pub(super) kept: BTreeMap<String, GroupOffsets>,
 }

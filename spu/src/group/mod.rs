@@ -21,6 +21,8 @@ mod consumer;
 mod coordinator;
 mod copies;
 mod description;
+#[cfg(test)]
+mod dormant_tests;
 mod expiry;
 mod floors;
 #[expect(clippy::module_inception, reason = "one group is the noun of this room")]

@@ -174,7 +174,7 @@ mod tests {
         cluster.image.feature_level = FeatureLevel::NEWEST;
         cluster.publish();
         let (host, node) = (cluster.host.clone(), cluster.node(1).handle.clone());
-        let service = GroupService::new(host.clone(), node.clone(), Duration::from_secs(3600));
+        let service = GroupService::new(host.clone(), node.clone(), Some(Duration::from_secs(3600)));
         let until = host.clock.now() + LIMIT;
         while service.groups().led("g").await.is_err() {
             assert!(host.clock.now() < until, "the node does not coordinate");
@@ -246,7 +246,7 @@ mod tests {
         let pending_ms = kept.pending.latest()[&READ].committed_ms;
         for (before_ms, expires) in [(pending_ms, false), (pending_ms + 1, true)] {
             let mut picked = kept.clone();
-            Expiry::new(LIMIT, Duration::ZERO).pick(
+            Expiry::new(Some(LIMIT), Duration::ZERO).pick(
                 &mut picked,
                 &Reading::Nothing,
                 &cluster.image,

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use plimsoll_host::{Host, Permit, Task};
 use plimsoll_proto::access::{Resource, Scope};
 use plimsoll_proto::action::Action;
-use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId, TopicName};
 use plimsoll_proto::v1::group_server::Group;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation};
@@ -39,8 +38,8 @@ pub struct GroupService {
 
 impl GroupService {
     /// Starts the thread of the coordinators. If no member of a group reads a topic, its offsets there are kept
-    /// for `offsets_retention`.
-    pub fn new(host: Host, node: NodeHandle, offsets_retention: Duration) -> Self {
+    /// for `offsets_retention`. Without that time, they are kept until their store needs the room, and for at least 7 days.
+    pub fn new(host: Host, node: NodeHandle, offsets_retention: Option<Duration>) -> Self {
         let thread = thread::start(&host, &node, offsets_retention);
         let floors = host.tasks.spawn("group floors", floors::keep(host.clone(), node.clone()));
         let lag = host.tasks.spawn("group lag", lag::follow(host.clone(), node.clone()));
@@ -71,7 +70,10 @@ impl GroupService {
         self.groups.clone()
     }
 
-    async fn floors(&self, asked: v1::GroupFloorsRequest) -> Result<v1::GroupFloorsResponse, ErrorDetail> {
+    pub(super) async fn floors(
+        &self,
+        asked: v1::GroupFloorsRequest,
+    ) -> Result<v1::GroupFloorsResponse, ErrorDetail> {
         self.node.check_cluster(&asked.cluster_id)?;
         // Until the cluster time is known, every group counts as active.
         let since = self.node.cluster_ms().map_or(0, |now_ms| now_ms.saturating_sub(asked.active_within_ms));
@@ -80,10 +82,11 @@ impl GroupService {
         let mut lowest: BTreeMap<PartitionId, Offset> = BTreeMap::new();
         let mut response = v1::GroupFloorsResponse::default();
         let mut readers = self.readers_of(&asked.kept_topic_ids);
-        for Coordinated { index, members, kept } in self.groups.all().await? {
-            response.partitions.push(index);
+        for Coordinated { store, members, mut kept } in self.groups.all().await? {
+            response.partitions.push(store.index);
+            self.node.offsets().commits().leave_out_dormant(store, &mut kept);
             if !asked.kept_topic_ids.is_empty() {
-                self.add_readers(&mut readers, index, &kept);
+                self.add_readers(&mut readers, store, &kept);
             }
             for (name, kept) in &kept {
                 let needed: Vec<_> = kept
@@ -121,19 +124,16 @@ impl GroupService {
         Readers::of(topics.map(|id| (id, count(&id).unwrap_or(1))).collect())
     }
 
-    /// Adds the groups of the partition `index` of the offsets topic.
-    fn add_readers(&self, readers: &mut Readers, index: u32, stored: &BTreeMap<String, GroupOffsets>) {
-        let image = self.node.metadata();
-        let offsets =
-            image.topic_by_name(OFFSETS_TOPIC).and_then(|topic| TopicId::from_slice(&topic.topic_id).ok());
-        let commits = self.node.offsets().commits();
-        let joined = offsets.map(|topic_id| commits.readers_without_commit(PartitionId { topic_id, index }));
+    /// Adds the groups of one partition of the offsets topic.
+    fn add_readers(
+        &self,
+        readers: &mut Readers,
+        store: PartitionId,
+        stored: &BTreeMap<String, GroupOffsets>,
+    ) {
+        let joined = self.node.offsets().commits().readers_without_commit(store);
         for (name, offsets) in stored {
-            readers.add(
-                name,
-                offsets,
-                joined.iter().flat_map(|joined| joined.get(name.as_str())).flatten().copied(),
-            );
+            readers.add(name, offsets, joined.get(name.as_str()).into_iter().flatten().copied());
         }
     }
 }

@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::assigned::assigned;
 use super::coordinator::{Command, CommitOrder, Coordinator};
 use super::description::KafkaGroup;
-use super::expiry::{Expiry, Reading};
+use super::expiry::{Expiry, Reading, last_commit_ms};
 use super::group::{Heartbeat, Ticket, Told};
 use super::kafka_requests::{KafkaJob, Waiting};
 use super::membership_log::Written;
@@ -113,7 +113,7 @@ enum Done {
     TookOver(LedOffsets, Result<Kept, ErrorDetail>),
     Noted(LedOffsets, String, Result<Written, ErrorDetail>),
     /// Stored offsets, and the time before which unused groups are dead.
-    Looked(LedOffsets, u64, Result<Kept, ErrorDetail>),
+    Looked(LedOffsets, u64, Result<BTreeMap<String, Arc<GroupOffsets>>, ErrorDetail>),
     /// For each group that had offsets to delete, the result.
     Expired(LedOffsets, Vec<Result<(), ErrorDetail>>),
 }
@@ -143,7 +143,11 @@ pub(super) struct GroupThread {
 }
 
 /// Starts the thread. It ends when all senders are dropped, or when the node stops.
-pub(super) fn start(host: &Host, node: &NodeHandle, offsets_retention: Duration) -> mpsc::Sender<Job> {
+pub(super) fn start(
+    host: &Host,
+    node: &NodeHandle,
+    offsets_retention: Option<Duration>,
+) -> mpsc::Sender<Job> {
     let (jobs, queue) = mpsc::channel(QUEUE);
     let thread = GroupThread {
         host: host.clone(),
@@ -252,8 +256,8 @@ impl GroupThread {
                     Ok(kept) => {
                         tracing::debug!(partition = %led.partition, groups = kept.len(), "this node coordinates consumer groups");
                         here.coordinator = Some(Coordinator::new(led.leader_epoch.0, &kept, now));
-                        // The former coordinator may have left offsets of deleted topics.
-                        self.expiry.look_by(now + LOOK_AGAIN);
+                        // The former coordinator may have left offsets of deleted topics, and dormant ones.
+                        self.expiry.look_by(now);
                     }
                     Err(detail) => {
                         tracing::debug!(partition = %led.partition, why = detail.message, "this node can't coordinate consumer groups yet");
@@ -275,6 +279,9 @@ impl GroupThread {
 
     /// Reads the stored offsets to find those that shall go, if a check is due.
     fn look_for_expired(&mut self, now: Duration) {
+        if self.led.keys().any(|store| self.node.offsets().commits().needs_room(*store)) {
+            self.expiry.look_by(now + LOOK_AGAIN);
+        }
         let Some(before_ms) = self.expiry.look(now, self.node.cluster_ms()) else { return };
         for here in self.led.values_mut().filter(|here| here.coordinator.is_some()) {
             if std::mem::replace(&mut here.is_expiring, true) {
@@ -283,22 +290,33 @@ impl GroupThread {
             }
             let (led, node) = (here.led, self.node.clone());
             self.under_way.push(Box::pin(async move {
-                Done::Looked(led, before_ms, node.offsets().read_offsets(led, None, STORE_MAX).await)
+                Done::Looked(led, before_ms, node.offsets().share_offsets(led, STORE_MAX).await)
             }));
         }
     }
 
-    fn expire(&mut self, led: LedOffsets, before_ms: u64, kept: Kept) {
+    fn expire(&mut self, led: LedOffsets, before_ms: u64, stored: BTreeMap<String, Arc<GroupOffsets>>) {
         let here = self.led.get_mut(&led.partition).filter(|here| here.led == led);
         let Some(coordinator) = here.and_then(|here| here.coordinator.as_mut()) else { return };
+        let mut kept: Kept = stored.iter().map(|(name, group)| (name.clone(), (**group).clone())).collect();
         coordinator.queues.follow(&kept);
         let dead: BTreeSet<String> = coordinator.dead(&kept, before_ms).into_iter().collect();
         let image = self.node.metadata();
+        for (group, seen) in kept.iter_mut().filter(|(group, _)| !dead.contains(*group)) {
+            self.expiry.pick(seen, &coordinator.reading(group), &image, before_ms);
+        }
+        let commits = self.node.offsets().commits();
+        let last_commits = kept.values().filter_map(|seen| last_commit_ms(seen, &image)).collect();
+        let dormant_from_ms = self.expiry.dormant_from_ms(last_commits, commits.needs_room(led.partition));
+        let mut dormant = BTreeMap::new();
         let mut deletions = Vec::new();
         for (group, mut seen) in kept {
-            let (node, is_dead) = (self.node.clone(), dead.contains(&group));
-            if !is_dead {
-                self.expiry.pick(&mut seen, &coordinator.reading(&group), &image, before_ms);
+            let (node, mut is_dead) = (self.node.clone(), dead.contains(&group));
+            if last_commit_ms(&seen, &image) >= Some(dormant_from_ms) {
+                let old = if is_dead { stored[&group].clone() } else { Arc::new(seen.clone()) };
+                dormant.insert(group.clone(), old);
+                seen.offsets.retain(|partition, _| !image.topics.contains_key(&partition.topic_id));
+                is_dead = false;
             }
             let expires = is_dead || !seen.offsets.is_empty();
             let pending = std::mem::take(&mut seen.pending);
@@ -313,6 +331,7 @@ impl GroupThread {
                 deletions.push(deletion);
             }
         }
+        commits.set_dormant(led.partition, dormant);
         let results = futures::stream::iter(deletions).buffer_unordered(EXPIRED_AT_ONCE).collect();
         self.under_way.push(Box::pin(results.map(move |results| Done::Expired(led, results))));
     }

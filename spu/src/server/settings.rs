@@ -90,9 +90,9 @@ pub struct SpuSettings {
     pub busy_poll: bool,
     /// Turns `busy_poll` off, even if it is set. Default no.
     pub no_busy_poll: bool,
-    /// Time for which an offset is kept if no member of its group reads its topic. Default "7d"; minimum
-    /// "1s", maximum "3650d".
-    pub offsets_retention: Span,
+    /// Time for which an offset is kept if no member of its group reads its topic. Default: until its store needs
+    /// the room, and at least 7 days. Minimum "1s", maximum "3650d".
+    pub offsets_retention: Option<Span>,
     /// Pause between two heartbeats. Default "500ms"; minimum "50ms".
     pub heartbeat_interval: Span,
     /// If a controller answers no heartbeat for this long, the node tries the next one. Default "2s".
@@ -191,7 +191,7 @@ impl Default for SpuSettings {
             scrub_rate: ByteSize(ScrubSettings::default().bytes_a_second),
             busy_poll: false,
             no_busy_poll: false,
-            offsets_retention: Span(Duration::from_secs(7 * 24 * 3600)),
+            offsets_retention: None,
             heartbeat_interval: Span(Duration::from_millis(500)),
             heartbeat_answer_wait_max: Span(Duration::from_secs(2)),
             hand_over_max: Span(Duration::from_secs(5)),
@@ -367,7 +367,9 @@ impl SpuSettings {
         span("scrub_interval", self.scrub_interval, s(60), s(3650 * 24 * 3600))?;
         bytes("dirty_bytes_max", Some(self.dirty_bytes_max), 16 << 20, u64::MAX)?;
         bytes("scrub_rate", Some(self.scrub_rate), 64 << 10, u64::MAX)?;
-        span("offsets_retention", self.offsets_retention, s(1), s(3650 * 24 * 3600))?;
+        if let Some(retention) = self.offsets_retention {
+            span("offsets_retention", retention, s(1), s(3650 * 24 * 3600))?;
+        }
         self.tuning().marks.check().map_err(|error| {
             format!("{error} (reclaim_percent, throttle_percent, read_only_percent and their _bytes_max)")
         })?;
@@ -532,7 +534,7 @@ mod tests {
             ("mark_base", |s| s.mark_base = Some(ByteSize(1))),
             ("reserve", |s| s.reserve = Some(ByteSize(1))),
             ("retention_check_interval", |s| s.retention_check_interval = Span(Duration::ZERO)),
-            ("offsets_retention", |s| s.offsets_retention = Span(Duration::ZERO)),
+            ("offsets_retention", |s| s.offsets_retention = Some(Span(Duration::ZERO))),
             ("throttle", |s| s.throttle_percent = 20),
             ("heartbeat_interval", |s| s.heartbeat_interval = Span(Duration::from_secs(2))),
             ("heartbeat_answer_wait_max", |s| s.heartbeat_answer_wait_max = Span(Duration::from_millis(600))),

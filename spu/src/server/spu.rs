@@ -140,7 +140,8 @@ impl Spu {
         let service = SpuService::new(host.clone(), node.clone(), settings.sessions(), stop_seen.clone());
         let volumes = VolumesService::new(node.clone());
         let peers = Arc::new(PeerService::new(host.clone(), node.clone()));
-        let group_service = GroupService::new(host.clone(), node.clone(), settings.offsets_retention.0);
+        let group_service =
+            GroupService::new(host.clone(), node.clone(), settings.offsets_retention.map(|span| span.0));
         let groups = group_service.groups();
         let transaction_service = TransactionService::new(
             host.clone(),

@@ -58,6 +58,8 @@ pub struct StoreRoom {
     pub transaction_bytes: u64,
     /// Bytes that the keys may take at the size that this copy can reach.
     pub keys_limit_bytes: u64,
+    /// Only at the leader: the keys have two thirds of their limit, and the store can't grow.
+    pub is_crowded: bool,
 }
 
 /// A snapshot in the ring.
@@ -164,7 +166,9 @@ impl OffsetStore {
         let reach_bytes = self.size.max(if self.sizing.grows { size_within(most) } else { 0 });
         let needed_bytes = self.needed_bytes();
         let wanted_bytes = self.sizing.wanted_bytes.max(needed_bytes);
+        let shared_reach = if self.sizing.grows { self.sizing.reach_bytes } else { self.agreed_bytes() };
         StoreRoom {
+            is_crowded: shared_reach > 0 && self.live_bytes().saturating_mul(TIMES_THE_KEYS) > shared_reach,
             size: StoreSize { bytes: self.size, reach_bytes },
             needed_bytes,
             wanted_bytes,

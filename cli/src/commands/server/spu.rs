@@ -156,8 +156,9 @@ const KEYS: &[Key] = &[
         "offsets_retention",
         Kind::Span,
         "1s; at most 3650d",
-        "How long an offset of a consumer group is kept after its commit, and after the last member has left. It stays while a member subscribes to its topic",
-    ),
+        "How long an offset of a consumer group is kept after its commit, and after the last member has left. It stays while a member subscribes to its topic. Without this key, it stays until its store needs the room, and for at least 7 days",
+    )
+    .absent("none"),
     key(
         "heartbeat_interval",
         Kind::Span,

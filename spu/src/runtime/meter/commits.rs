@@ -11,7 +11,7 @@ use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::v1;
-use plimsoll_storage::offsets::{GroupOffsets, OffsetsTable};
+use plimsoll_storage::offsets::{GroupOffsets, OffsetValue, OffsetsTable};
 use prost::Message as _;
 
 use super::assignments::Assignments;
@@ -99,6 +99,20 @@ fn counter_of(image: &MetadataImage, commit: &Commit, coordinator: SpuId) -> Spu
 
 type Kept = Arc<Vec<Commit>>;
 
+/// The offsets of one store that are past their time. They stay until the store needs their room, but have no lag and hold no
+/// records. A commit wakes such an offset, and so does a member that gets its partition.
+#[derive(Debug, Default)]
+struct Dormant {
+    groups: BTreeMap<String, Arc<GroupOffsets>>,
+    is_store_crowded: bool,
+}
+
+impl Dormant {
+    fn has(&self, group: &str, partition: &PartitionId, value: &OffsetValue) -> bool {
+        self.groups.get(group).is_some_and(|old| old.offsets.get(partition) == Some(value))
+    }
+}
+
 /// Shared by the volumes of a node. Locked by surveys and by the thread of the groups, never by a request of a client.
 #[derive(Debug, Default)]
 pub struct Commits {
@@ -106,6 +120,8 @@ pub struct Commits {
     kept: Mutex<BTreeMap<PartitionId, Kept>>,
     /// Their partitions, with the same keys.
     assignments: Mutex<BTreeMap<PartitionId, Assignments>>,
+    /// Their dormant offsets, with the same keys.
+    dormant: Mutex<BTreeMap<PartitionId, Dormant>>,
     /// Groups of other coordinators.
     fetched: Mutex<BTreeMap<SpuId, Kept>>,
     unread: Mutex<BTreeMap<Arc<str>, u64>>,
@@ -113,19 +129,44 @@ pub struct Commits {
 
 impl Commits {
     /// Takes the offsets in a partition that this node leads; `None` if it does not lead any more.
-    pub(crate) fn learn(&self, of: PartitionId, table: Option<&OffsetsTable>, now_ms: u64) {
+    pub(crate) fn learn(&self, of: PartitionId, table: Option<&OffsetsTable>, is_crowded: bool, now_ms: u64) {
         let found = table.map(|table| {
-            let mut commits = committed(table);
+            let mut commits = self.with_dormant(of, |dormant| {
+                dormant.is_store_crowded = is_crowded;
+                committed(table, dormant)
+            });
             commits.extend(self.uncommitted(of, table, now_ms));
             Arc::new(commits)
         });
         if found.is_none() {
             self.assignments.lock().ignore_poison().remove(&of);
+            self.dormant.lock().ignore_poison().remove(&of);
         }
         let mut kept = self.kept.lock().ignore_poison();
         match found {
             Some(found) => drop(kept.insert(of, found)),
             None => drop(kept.remove(&of)),
+        }
+    }
+
+    fn with_dormant<T>(&self, of: PartitionId, work: impl FnOnce(&mut Dormant) -> T) -> T {
+        work(self.dormant.lock().ignore_poison().entry(of).or_default())
+    }
+
+    /// Takes the dormant offsets of the coordinator in the partition `of`.
+    pub(crate) fn set_dormant(&self, of: PartitionId, groups: BTreeMap<String, Arc<GroupOffsets>>) {
+        self.with_dormant(of, |dormant| dormant.groups = groups);
+    }
+
+    /// True if the store `of` has dormant offsets, and needs their room.
+    pub(crate) fn needs_room(&self, of: PartitionId) -> bool {
+        self.with_dormant(of, |dormant| dormant.is_store_crowded && !dormant.groups.is_empty())
+    }
+
+    /// Removes the dormant offsets from a copy of the groups in the store `of`.
+    pub(crate) fn leave_out_dormant(&self, of: PartitionId, groups: &mut BTreeMap<String, GroupOffsets>) {
+        for (name, group) in groups {
+            self.with_dormant(of, |dormant| group.offsets.retain(|id, value| !dormant.has(name, id, value)));
         }
     }
 
@@ -152,6 +193,11 @@ impl Commits {
         reads: impl Fn(TopicId) -> bool,
         now_ms: u64,
     ) {
+        self.with_dormant(of, |Dormant { groups, .. }| {
+            if groups.get(group).is_some_and(|old| old.offsets.keys().any(|id| partitions.contains(id))) {
+                groups.remove(group);
+            }
+        });
         let mut all = self.assignments.lock().ignore_poison();
         all.entry(of).or_default().note(group, partitions, reads, now_ms);
     }
@@ -236,10 +282,14 @@ fn is_abandoned(group: &GroupOffsets) -> bool {
     group.group.is_some_and(|note| !note.has_members)
 }
 
-fn committed(table: &OffsetsTable) -> Vec<Commit> {
-    let commits = table.groups().iter().flat_map(|(name, group)| {
+fn committed(table: &OffsetsTable, dormant: &Dormant) -> Vec<Commit> {
+    // Most dormant groups are so as a whole, which a comparison of the pointers shows.
+    let groups = table.groups().iter().filter(|(name, group)| dormant.groups.get(*name) != Some(*group));
+    let commits = groups.flat_map(|(name, group)| {
+        let awake =
+            group.offsets.iter().filter(move |(partition, value)| !dormant.has(name, partition, value));
         let name: Arc<str> = name.as_str().into();
-        group.offsets.iter().map(move |(partition, value)| Commit {
+        awake.map(move |(partition, value)| Commit {
             group: name.clone(),
             partition: *partition,
             position: Position::Committed(value.offset),

@@ -76,7 +76,8 @@ impl Surveyor {
         let stores: BTreeSet<PartitionId> = stores.collect();
         for partition in self.offsets_led.union(&stores) {
             let table = logs.volume.offsets(partition).filter(|_| stores.contains(partition));
-            logs.context.shared.meter.commits.learn(*partition, table, logs.context.cluster_ms());
+            let is_crowded = logs.volume.offsets_room(partition).is_some_and(|room| room.is_crowded);
+            logs.context.shared.meter.commits.learn(*partition, table, is_crowded, logs.context.cluster_ms());
         }
         self.offsets_led = stores;
     }
