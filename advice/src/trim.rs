@@ -10,10 +10,12 @@ use plimsoll_host::config::ByteSize;
 use plimsoll_proto::numbers::saturate;
 use serde::Serialize;
 
-use crate::groups::AT_ONCE;
 use crate::loss::{self, GROUPS_WAIT_MAX, Held, Loss};
 use crate::place::Place;
 use crate::{ChangeSummary, PlanError};
+
+/// A deletion waits for two fetches of each follower, which is about a second in an idle partition.
+const AT_ONCE: usize = 128;
 
 /// The records that a person wants to delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +92,8 @@ impl TopicTrim {
     /// Goes on with the other partitions after an error, because their disks may need the room.
     async fn delete(&self, client: &Client, plan: &[PartitionTrim]) -> Result<(), PlanError> {
         let admin = client.admin();
-        let wanted = plan.iter().filter(|trim| trim.records() > 0);
+        // An earlier attempt may have deleted the records on the leader alone.
+        let wanted = plan.iter().filter(|trim| trim.before.get() > 0);
         let deletions: Vec<_> =
             wanted.map(|trim| admin.delete_records(trim.partition, trim.before)).collect();
         let results: Vec<_> = stream::iter(deletions).buffered(AT_ONCE).collect().await;

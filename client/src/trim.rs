@@ -99,11 +99,12 @@ impl Admin {
         stream::iter(chosen.map(plan).collect::<Vec<_>>()).buffered(AT_ONCE).try_collect().await
     }
 
-    /// Deletes the records of a partition before an offset, and returns its new first offset. A repeated call changes nothing.
+    /// Deletes the records of a partition before an offset, and returns its new first offset when all in-sync replicas have
+    /// synced it. A repeated call changes nothing.
     ///
     /// # Errors
     /// `TOPIC_PROTECTED`; `INVALID_ARGUMENT` for a topic that is only compacted. [`AdminError::TimedOut`] if the partition
-    /// has no leader, or has not reached the offset.
+    /// has no leader, has not reached the offset, or an in-sync replica does not answer.
     pub async fn delete_records(&self, partition: PartitionId, before: Offset) -> Result<Offset, AdminError> {
         let request = v1::DeleteRecordsRequest {
             topic_id: partition.topic_id.to_bytes(),

@@ -76,7 +76,11 @@ async fn delete(
         let event = Action::RecordsDeleted.in_partition(partition, what);
         broker.node.actions().note_routine(&crate::actor::current(), event, broker.host.clock.now());
     }
-    deleted.map_err(|detail| super::fetch::code(&detail, broker.me()))
+    // A deletion can be repeated, so an unknown outcome needs none of the special codes that a producer gets.
+    deleted.map_err(|mut detail| {
+        detail.set_outcome(Outcome::NotWritten);
+        super::fetch::code(&detail, broker.me())
+    })
 }
 
 #[cfg(test)]

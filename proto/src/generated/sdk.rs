@@ -8244,7 +8244,7 @@ pub mod spu_client {
             self.inner.unary(req, path, codec).await
         }
         /// Deletes the records of a partition before an offset. Only its leader does. Needs no free space. Refused for a topic that
-        /// is protected or only compacted.
+        /// is protected or only compacted. Answers when all in-sync replicas have synced the new start.
         pub async fn delete_records(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRecordsRequest>,

@@ -1,5 +1,6 @@
 //! The leader of a partition: progress of its followers, the high watermark, the in-sync set.
 
+mod deletion;
 mod doubt;
 mod former;
 mod handover;
@@ -49,6 +50,8 @@ pub struct Leader {
     handover: Handover,
     /// See [`Leader::expect_marker`].
     marker_waits_until: Duration,
+    /// See [`Leader::on_deletion`].
+    deleted_to: Offset,
 }
 
 /// Progress of a follower in this epoch.
@@ -72,6 +75,8 @@ struct Progress {
     offered: Option<(Incarnation, Duration)>,
     /// See [`Leader::let_rest`].
     rests: bool,
+    /// See [`Leader::on_durable_start`].
+    durable_start: Option<Offset>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -111,6 +116,7 @@ impl Leader {
             is_unproven: false,
             handover: Handover::new(ends.log_end),
             marker_waits_until: Duration::ZERO,
+            deleted_to: Offset::ZERO,
         };
         leader.term.in_sync.insert(leader.term.me);
         leader.follow_assignment(now);
@@ -457,9 +463,10 @@ impl Leader {
                 && (progress.level == DiskLevel::ReadOnly || self.is_stopped(*spu))
                 && ((has_caught_up && now < self.marker_waits_until)
                     || self.counted_end(fetch.ends) > self.high_watermark);
+            let has_deleted = progress.has_deleted(self.deleted_to);
             let ready = !self.term.in_sync.contains(spu)
                 && peer.incarnation == Some(fetch.incarnation)
-                && ((peer.writable && !self.is_full(*spu) && has_caught_up) || helps)
+                && ((peer.writable && !self.is_full(*spu) && has_caught_up && has_deleted) || helps)
                 && now.saturating_sub(fetch.at) <= self.lag_max
                 && !self.lacks(*spu)
                 && !self.misses_handover(*spu, now)
@@ -558,6 +565,7 @@ impl Leader {
                 may_object_until: Duration::ZERO,
                 offered: None,
                 rests: false,
+                durable_start: None,
             });
             // The follower's node has restarted since, perhaps with an old copy of its directory.
             progress.fetched = progress.fetched.filter(|fetch| Some(fetch.incarnation) >= peer.incarnation);

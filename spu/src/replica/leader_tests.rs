@@ -526,3 +526,16 @@ fn a_restarted_leader_tells_no_end_while_it_may_lack_records() {
     fetch(&mut restarted, 3, 10, DiskLevel::Normal, Duration::ZERO);
     assert_eq!(restarted.latest(), Some(at(10)));
 }
+
+#[test]
+fn a_follower_joins_the_set_only_with_all_deletions_unless_it_tells_none() {
+    for (durable_start, joins) in [(Some(at(3)), false), (Some(at(4)), true), (None, true)] {
+        let mut leader = leader(&[1], 1);
+        leader.on_deletion(at(4));
+        fetch(&mut leader, 2, 10, DiskLevel::Normal, s(0));
+        leader.on_durable_start(SpuId(2), durable_start);
+        assert_eq!(proposed(&mut leader, 0, 2).is_some(), joins, "{durable_start:?}");
+        let is_awaited = joins && durable_start.is_some();
+        assert_eq!(leader.members_before(at(5)).count(), usize::from(is_awaited), "{durable_start:?}");
+    }
+}

@@ -180,6 +180,14 @@ pub(crate) fn trimmed(requested: Offset, log_start: Offset, log_end: Offset) -> 
     detail
 }
 
+/// TIMED_OUT, `outcome = UNKNOWN`: the leader has deleted records, but these replicas may bring them back.
+pub(crate) fn deletion_unsynced(awaited: &[SpuId]) -> ErrorDetail {
+    let nodes = Vec::from_iter(awaited.iter().map(ToString::to_string)).join(", ");
+    let message =
+        format!("the leader has deleted the records, but SPU {nodes} has not synced that yet; try again");
+    ErrorDetail::unknown(Reason::TimedOut, message)
+}
+
 /// OFFSET_TRIMMED for records between the tiers. Older ones may exist, so clients continue at `to`, as behind lost records.
 pub(crate) fn gap(from: Offset, to: Offset, log_end: Offset) -> ErrorDetail {
     let message = format!(

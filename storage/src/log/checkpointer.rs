@@ -3,6 +3,8 @@
 //! A new log start goes into the checkpoint before any file is removed. On some filesystems even overwriting needs free space.
 //! If the checkpoint can't be written, each removed segment leaves a [`trace`] instead. The next checkpoint removes the traces.
 
+use plimsoll_proto::ids::Offset;
+
 use super::{Checkpoint, CheckpointFile, LogJob};
 use crate::fs::{Disk, DiskError, unless_full};
 use crate::segment::{IndexUpdate, trace};
@@ -18,8 +20,8 @@ pub(super) struct Checkpointer {
 }
 
 impl Checkpointer {
-    pub(super) fn new(slots: SlotFile, has_traces: bool) -> Self {
-        Self { file: CheckpointFile::new(slots), is_outdated: true, lacks_start: has_traces }
+    pub(super) fn new(slots: SlotFile, start: Offset, has_traces: bool) -> Self {
+        Self { file: CheckpointFile::starting_at(slots, start), is_outdated: true, lacks_start: has_traces }
     }
 
     pub(super) fn file(&self) -> &CheckpointFile {

@@ -128,11 +128,17 @@ impl LogJob {
 
 /// The file of a log's checkpoint. The owner of the log and one job write to it.
 #[derive(Clone, Debug)]
-pub(crate) struct CheckpointFile(Arc<Mutex<Numbered>>);
+pub(crate) struct CheckpointFile {
+    numbered: Arc<Mutex<Numbered>>,
+    /// The log start that a power loss leaves. Jobs hold the other lock while they wait for the disk, but not this one.
+    durable_start: Arc<Mutex<Offset>>,
+}
 
 #[derive(Debug)]
 struct Numbered {
     slots: SlotFile,
+    /// The log start in the slots. It may not be synced yet.
+    start: Offset,
     /// Number of the last checkpoint that was begun.
     latest: u64,
     /// The log's files are removed, and files of a new log may have the same names.
@@ -141,11 +147,26 @@ struct Numbered {
 
 impl CheckpointFile {
     pub(crate) fn new(slots: SlotFile) -> Self {
-        Self(Arc::new(Mutex::new(Numbered { slots, latest: 0, gone: false })))
+        Self::starting_at(slots, Offset::ZERO)
+    }
+
+    /// For a log that was found with this start.
+    pub(super) fn starting_at(slots: SlotFile, start: Offset) -> Self {
+        let numbered = Numbered { slots, start, latest: 0, gone: false };
+        Self { numbered: Arc::new(Mutex::new(numbered)), durable_start: Arc::new(Mutex::new(start)) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Numbered> {
-        self.0.lock().ignore_poison()
+        self.numbered.lock().ignore_poison()
+    }
+
+    /// The log start in the last checkpoint that is synced. Does not wait for a job.
+    pub(crate) fn durable_start(&self) -> Offset {
+        *self.durable_start.lock().ignore_poison()
+    }
+
+    fn note_synced(&self, numbered: &Numbered) {
+        *self.durable_start.lock().ignore_poison() = numbered.start;
     }
 
     /// Replaces the content now. A checkpoint that a job has not written yet is outdated from then on and
@@ -153,7 +174,10 @@ impl CheckpointFile {
     pub(crate) fn write(&self, disk: &dyn Disk, checkpoint: &Checkpoint) -> Result<(), DiskError> {
         let mut numbered = self.lock();
         numbered.latest += 1;
-        write_either(&checkpoint.encode(), || checkpoint.encode_short(), |p| numbered.slots.write(disk, p))
+        write_either(&checkpoint.encode(), || checkpoint.encode_short(), |p| numbered.slots.write(disk, p))?;
+        numbered.start = checkpoint.log_start;
+        self.note_synced(&numbered);
+        Ok(())
     }
 
     /// As [`CheckpointFile::write`], for the checkpoint of an offset store.
@@ -165,14 +189,16 @@ impl CheckpointFile {
 
     /// True while a job works with the file. Any other call would wait for it.
     pub(crate) fn is_locked(&self) -> bool {
-        matches!(self.0.try_lock(), Err(TryLockError::WouldBlock))
+        matches!(self.numbered.try_lock(), Err(TryLockError::WouldBlock))
     }
 
     /// Like [`CheckpointFile::write`], but durable only after [`CheckpointFile::unless_gone`].
     pub(super) fn put(&self, disk: &dyn Disk, checkpoint: &Checkpoint) -> Result<(), DiskError> {
         let mut numbered = self.lock();
         numbered.latest += 1;
-        write_either(&checkpoint.encode(), || checkpoint.encode_short(), |p| numbered.slots.put(disk, p))
+        write_either(&checkpoint.encode(), || checkpoint.encode_short(), |p| numbered.slots.put(disk, p))?;
+        numbered.start = checkpoint.log_start;
+        Ok(())
     }
 
     /// As [`CheckpointFile::put`], for the checkpoint of an offset store.
@@ -193,11 +219,12 @@ impl CheckpointFile {
             return Ok(());
         }
         numbered.slots.sync(disk)?;
+        self.note_synced(&numbered);
         work(disk)
     }
 
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+        Arc::ptr_eq(&self.numbered, &other.numbered)
     }
 
     /// From now on no job removes files for this log. Waits for a job that is doing so.
@@ -207,7 +234,7 @@ impl CheckpointFile {
 
     /// Does not wait for a job. The file counts as readable then, because it gets new content.
     pub(crate) fn is_readable(&self, disk: &dyn Disk) -> bool {
-        match self.0.try_lock() {
+        match self.numbered.try_lock() {
             Ok(numbered) => numbered.slots.is_readable(disk),
             Err(TryLockError::Poisoned(numbered)) => numbered.into_inner().slots.is_readable(disk),
             Err(TryLockError::WouldBlock) => true,
@@ -243,7 +270,7 @@ impl CheckpointFile {
         if numbered.latest != number || numbered.gone {
             return Ok(());
         }
-        write(&mut numbered.slots)
+        write(&mut numbered.slots).inspect(|()| self.note_synced(&numbered))
     }
 }
 

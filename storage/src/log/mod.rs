@@ -168,7 +168,7 @@ impl PartitionLog {
             producers: parts.producers,
             producers_max: parts.producers_max,
             transactions: parts.transactions,
-            checkpoint: Checkpointer::new(parts.checkpoint, parts.has_traces),
+            checkpoint: Checkpointer::new(parts.checkpoint, parts.offsets.log_start(), parts.has_traces),
             cleaning: CleaningState::recovered(parts.cleaning, parts.offsets.log_end()),
             head: Head::UNFREED,
             pace: RollPace::NEW,

@@ -6,7 +6,7 @@
 use plimsoll_proto::ids::Offset;
 
 use super::{FileKind, parse_name, path_of};
-use crate::fs::{DirEntry, Disk, DiskError, DiskFile, OpenMode};
+use crate::fs::{DirEntry, Disk, DiskError, OpenMode};
 
 /// Length of a trace that covers no offset.
 const TRACE_BYTES: u64 = 65_537;
@@ -40,38 +40,28 @@ impl Trace {
 }
 
 /// Records that a decision removed all records below `to`. Takes the time index of the segment at `base_offset` for this, or
-/// the last trace if the segment has none. Needs no blocks. Returns the file of the trace, which is not synced yet.
-pub(crate) fn leave(
-    disk: &dyn Disk,
-    dir: &str,
-    base_offset: Offset,
-    to: Offset,
-) -> Result<Option<Box<dyn DiskFile>>, DiskError> {
+/// the last trace if the segment has none. Needs no blocks. Returns after fsync, so the segment may then be removed.
+pub(crate) fn leave(disk: &dyn Disk, dir: &str, base_offset: Offset, to: Offset) -> Result<(), DiskError> {
     match mark(disk, dir, base_offset, to) {
         Err(DiskError::NotFound { .. }) => {
             let earlier = find(disk, dir, &disk.list(dir)?, base_offset)?;
-            earlier.last().map_or(Ok(None), |(base, _)| mark(disk, dir, *base, to))
+            earlier.last().map_or(Ok(()), |(base, _)| mark(disk, dir, *base, to))
         }
         other => other,
     }
 }
 
-fn mark(
-    disk: &dyn Disk,
-    dir: &str,
-    base_offset: Offset,
-    to: Offset,
-) -> Result<Option<Box<dyn DiskFile>>, DiskError> {
+fn mark(disk: &dyn Disk, dir: &str, base_offset: Offset, to: Offset) -> Result<(), DiskError> {
     if to <= base_offset {
-        return Ok(None);
+        return Ok(());
     }
     let file = disk.open(&path_of(dir, base_offset, FileKind::TimeIndex), OpenMode::Write)?;
     let bytes = TRACE_BYTES + to.distance_from(base_offset).min(OFFSETS_MAX) * BYTES_PER_OFFSET;
     // An empty file has no last block that the filesystem would have to copy.
     match file.set_len(0).and_then(|()| file.set_len(bytes)) {
         // The trim must go on, because it makes room. After a crash the segment would count as missing.
-        Err(DiskError::OutOfSpace { .. }) => Ok(None),
-        other => other.map(|()| Some(file)),
+        Err(DiskError::OutOfSpace { .. }) => Ok(()),
+        other => other.and_then(|()| file.sync_data()),
     }
 }
 

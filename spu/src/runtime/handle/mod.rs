@@ -273,12 +273,12 @@ impl NodeHandle {
     }
 
     /// Deletes the records before `to`, for good. `None` stands for all committed records. Returns the new start
-    /// of the log; the followers delete the same records with their next fetches. Cancel safe, but an order that
-    /// was given is carried out.
+    /// of the log when all members of the in-sync set have synced it. Cancel safe, but an order that was given is
+    /// carried out.
     ///
     /// # Errors
     /// As [`NodeHandle::fetch`]. OFFSET_NOT_AVAILABLE if records before `to` are not committed yet. TIMED_OUT if
-    /// files were still being removed after `timeout`; try again.
+    /// files were still being removed after `timeout`, or a member had not synced the start; try again.
     pub async fn delete_records(
         &self,
         partition: PartitionId,
@@ -290,10 +290,21 @@ impl NodeHandle {
             plimsoll_proto::protection::allow_deletion(&topic.name, &config).map_err(|detail| *detail)?;
             topic.require_own("delete its records").map_err(|detail| *detail)?;
         }
-        self.raise_log_start(partition, to, timeout).await
+        let deadline = self.clock().now() + timeout;
+        let start = self.raise_log_start(partition, to, timeout).await?;
+        // From here on, an error no longer means that nothing was deleted.
+        let unknown = |detail| ErrorDetail { outcome: v1::Outcome::Unknown.into(), ..detail };
+        loop {
+            match self.order_deletion(partition, to.or(Some(start))).await.map_err(unknown)? {
+                Deletion::Done { awaited, .. } if awaited.is_empty() => return Ok(start),
+                _ if self.clock().now() < deadline => self.clock().sleep(DELETE_AGAIN).await,
+                Deletion::Done { awaited, .. } => return Err(refusal::deletion_unsynced(&awaited)),
+                Deletion::Later(_) => return Err(refusal::deletion_unsynced(&[self.identity().0])),
+            }
+        }
     }
 
-    /// As [`Self::delete_records`], for a caller that has checked that the topic allows it.
+    /// As [`Self::delete_records`], for a caller that has checked that the topic allows it. Waits for no sync and no follower.
     pub(crate) async fn raise_log_start(
         &self,
         partition: PartitionId,
@@ -302,11 +313,10 @@ impl NodeHandle {
     ) -> Result<Offset, ErrorDetail> {
         let deadline = self.clock().now() + timeout;
         loop {
-            let worker = self.worker_of(&partition)?;
-            let (reply, answer) = oneshot::channel();
-            let work = Work::DeleteRecords { partition, to, reply };
-            match self.ask(worker, work, answer, Duration::ZERO).await?? {
-                Deletion::Done(start) => return self.remote().delete(partition, (to, start), deadline).await,
+            match self.order_deletion(partition, to).await? {
+                Deletion::Done { start, .. } => {
+                    return self.remote().delete(partition, (to, start), deadline).await;
+                }
                 Deletion::Later(fixed) => to = Some(fixed),
             }
             if self.clock().now() >= deadline {
@@ -315,6 +325,16 @@ impl NodeHandle {
             }
             self.clock().sleep(DELETE_AGAIN).await;
         }
+    }
+
+    async fn order_deletion(
+        &self,
+        partition: PartitionId,
+        to: Option<Offset>,
+    ) -> Result<Deletion, ErrorDetail> {
+        let (reply, answer) = oneshot::channel();
+        let work = Work::DeleteRecords { partition, to, reply };
+        self.ask(self.worker_of(&partition)?, work, answer, Duration::ZERO).await?
     }
 
     fn worker_of(&self, partition: &PartitionId) -> Result<&WorkerHandle, ErrorDetail> {

@@ -171,9 +171,9 @@ pub(crate) enum Work {
 /// State of a client's order to delete records.
 #[derive(Debug)]
 pub(crate) enum Deletion {
-    /// The log starts here now.
-    Done(Offset),
-    /// The volume must finish a job first. ScrubRequest again for this offset.
+    /// The log of the leader has this `start` now. The members of the in-sync set in `awaited` have not synced the deletion yet.
+    Done { start: Offset, awaited: Vec<SpuId> },
+    /// The volume must finish a job first. Ask again for this offset.
     Later(Offset),
 }
 

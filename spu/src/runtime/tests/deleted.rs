@@ -1,7 +1,11 @@
 //! Deletions by order of a client: what the leader deletes, and what its followers delete then.
 
+use std::time::Duration;
+
 use plimsoll_proto::ids::{Incarnation, Offset, SpuId};
-use plimsoll_proto::v1::{Acks, ErrorDetail, Reason};
+use plimsoll_proto::v1::{Acks, DiskLevel, ErrorDetail, Outcome, Reason};
+use plimsoll_storage::fs::memory::PowerLoss;
+use plimsoll_storage::inspect::find_logs;
 
 use crate::runtime::testing::{
     CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, read, sequenced, start,
@@ -9,33 +13,43 @@ use crate::runtime::testing::{
 };
 use crate::runtime::{FetchFrom, ProduceResult};
 
+const WAIT: Duration = Duration::from_secs(1);
+
 fn at(offset: u64) -> Offset {
     Offset::new(offset).expect("small")
 }
 
+/// Only these `followers` fetch meanwhile.
+async fn delete_beside(
+    cluster: &TestCluster,
+    (id, followers): (usize, &[usize]),
+    to: Option<Offset>,
+) -> Result<u64, ErrorDetail> {
+    let fetch = async {
+        loop {
+            for follower in followers {
+                cluster.replicate_by(*follower).await;
+            }
+            cluster.let_time_pass().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        deleted = cluster.node(id).handle.delete_records(PARTITION, to, WAIT) => deleted.map(Offset::get),
+        never = fetch => never,
+    }
+}
+
 async fn delete(cluster: &TestCluster, id: usize, to: Option<Offset>) -> Result<u64, ErrorDetail> {
-    let deleted = cluster.node(id).handle.delete_records(PARTITION, to, LIMIT).await;
-    deleted.map(Offset::get)
+    delete_beside(cluster, (id, &[]), to).await
 }
 
 async fn all(cluster: &TestCluster, id: usize) -> Vec<String> {
     values(&read(cluster.node(id), FetchFrom::Earliest, true).await.expect("records"))
 }
 
-/// Replicates until every node has these records. A follower may need several fetches, because it does not trim its
-/// log again while it still removes files.
-async fn until_all_have(cluster: &TestCluster, records: &[&str]) {
-    let until = cluster.host.clock.now() + LIMIT;
-    for id in 1..=3 {
-        while all(cluster, id).await != records {
-            assert!(cluster.host.clock.now() < until, "node {id} has {:?}", all(cluster, id).await);
-            cluster.replicate_round().await;
-        }
-    }
-}
-
-#[tokio::test(flavor = "local", start_paused = true)]
-async fn a_follower_deletes_what_its_leader_was_told_to_delete_and_nothing_else() {
+/// Three replicas that have committed the records a, b and c.
+async fn with_three_records() -> TestCluster {
     let cluster = TestCluster::paused(3, 64 << 20, config(3, 2)).await;
     for value in [&b"a"[..], b"b", b"c"] {
         drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(value))).await);
@@ -47,19 +61,75 @@ async fn a_follower_deletes_what_its_leader_was_told_to_delete_and_nothing_else(
         cluster.replicate_round().await;
     }
     cluster.replicate_round().await;
+    cluster
+}
 
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_follower_deletes_what_its_leader_was_told_to_delete_and_nothing_else() {
+    let cluster = with_three_records().await;
     let elsewhere = delete(&cluster, 2, Some(at(1))).await.expect_err("it follows");
     assert_eq!(elsewhere.reason(), Reason::NotLeader);
-    assert_eq!(delete(&cluster, 1, Some(at(1))).await, Ok(1));
+    let everywhere = (1, &[2, 3][..]);
+    assert_eq!(delete_beside(&cluster, everywhere, Some(at(1))).await, Ok(1));
     assert_eq!(delete(&cluster, 1, Some(at(0))).await, Ok(1), "a log start never goes back");
-    assert_eq!(all(&cluster, 1).await, ["b", "c"]);
-    assert_eq!(all(&cluster, 2).await, ["a", "b", "c"], "it has not heard of the deletion");
-    until_all_have(&cluster, &["b", "c"]).await;
+    for id in 1..=3 {
+        assert_eq!(all(&cluster, id).await, ["b", "c"]);
+    }
 
-    assert_eq!(delete(&cluster, 1, None).await, Ok(3), "all that is committed");
+    assert_eq!(delete_beside(&cluster, everywhere, None).await, Ok(3), "all that is committed");
     let beyond = delete(&cluster, 1, Some(at(4))).await.expect_err("there is no such record");
     assert_eq!((beyond.reason(), beyond.log_end), (Reason::OffsetNotAvailable, 3));
-    until_all_have(&cluster, &[]).await;
+    for id in 1..=3 {
+        assert_eq!(all(&cluster, id).await.len(), 0);
+    }
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_deletion_is_answered_only_when_the_in_sync_set_has_it() {
+    let mut cluster = with_three_records().await;
+    for _ in 0..2 {
+        let late = delete_beside(&cluster, (1, &[2]), Some(at(1))).await.expect_err("node 3 does not fetch");
+        assert_eq!((late.reason(), late.outcome()), (Reason::TimedOut, Outcome::Unknown));
+        assert!(late.message.contains("SPU 3 has not"), "{}", late.message);
+    }
+    cluster.change(|partition| partition.in_sync = vec![1, 2]);
+    assert_eq!(delete(&cluster, 1, Some(at(1))).await, Ok(1));
+    assert_eq!(all(&cluster, 3).await, ["a", "b", "c"], "it has not heard of the deletion");
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_deletion_that_was_answered_survives_a_power_cut_even_on_full_disks() {
+    for (is_full, to) in [(false, 2), (true, 2), (true, 3)] {
+        let cluster = with_three_records().await;
+        for node in cluster.nodes.iter().filter(|_| is_full) {
+            node.disk.take_all_bytes();
+            let until = cluster.host.clock.now() + LIMIT;
+            while node.handle.volume_facts()[0].level() != DiskLevel::ReadOnly {
+                assert!(cluster.host.clock.now() < until, "the node notices its full disk");
+                cluster.replicate_round().await;
+            }
+        }
+        assert_eq!(delete_beside(&cluster, (1, &[2, 3]), Some(at(to))).await, Ok(to), "{is_full}");
+        for node in &cluster.nodes {
+            node.disk.power_loss(PowerLoss::LosesAllUnsynced);
+            let found = find_logs(&node.disk).expect("logs")[0].verify(&node.disk).expect("a log");
+            assert_eq!(found.log_start, at(to), "{is_full}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_waits_for_its_sync_and_reads_go_on() {
+    let cluster = TestCluster::new(1, 256 << 20, config(1, 1)).await;
+    for value in [b"a", b"b"] {
+        drop(produce_when_led(cluster.node(1), job(1, Acks::All, batch(value))).await);
+    }
+    let held = cluster.node(1).disk.hold_syncs();
+    let late = delete(&cluster, 1, Some(at(1))).await.expect_err("the disk does not sync");
+    assert_eq!(late.reason(), Reason::TimedOut, "{late:?}");
+    assert_eq!(all(&cluster, 1).await, ["b"]);
+    held.set(()).expect("once");
+    assert_eq!(cluster.node(1).handle.delete_records(PARTITION, Some(at(1)), LIMIT).await, Ok(at(1)));
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]

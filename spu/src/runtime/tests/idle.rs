@@ -1,6 +1,7 @@
 //! Replication beside idle partitions: the work of a fetch follows the partitions that change.
 
 use std::future::pending;
+use std::time::Duration;
 
 use plimsoll_proto::v1::{self, Acks, replica_batches};
 
@@ -114,9 +115,11 @@ async fn a_resting_follower_learns_of_deleted_records_and_returns_to_its_in_sync
     append(&cluster, 9, b"a").await;
     stream.until(&cluster, async |_| ends_of_follower(&cluster, 9).await == (0, 1)).await;
     stream.until_quiet(&cluster).await;
-    cluster.node(1).handle.delete_records(partition(9), None, LIMIT).await.unwrap();
+    cluster.node(1).handle.raise_log_start(partition(9), None, LIMIT).await.unwrap();
     assert_eq!(stream.until(&cluster, async |_| ends_of_follower(&cluster, 9).await == (1, 1)).await, [9]);
     stream.until_quiet(&cluster).await;
+    let deleted = cluster.node(1).handle.delete_records(partition(9), None, Duration::ZERO).await;
+    assert!(deleted.is_ok(), "the follower has told its new start before it rests: {deleted:?}");
 
     // New metadata wakes only the partition that it changes.
     while cluster.nodes[0].requests.try_recv().is_ok() {}

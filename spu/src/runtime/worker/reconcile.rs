@@ -556,7 +556,10 @@ impl Reconcile<'_> {
         let term = term(image, wanted.info, &wanted.config, me, replica.flush_ack());
         let ends = LogEnds { log_end: log.log_end, durable_end: log.durable_end, awaits_sync };
         let is_unproven = self.logs.doubts.of(&partition).is_unproven();
-        let leader = Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(is_unproven);
+        let mut leader =
+            Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(is_unproven);
+        // A former leader may have answered a deletion up to here.
+        leader.on_deletion(log.log_start);
         replica.epoch = epoch;
         replica.role = Role::Leads(Box::new(leader));
         tracing::debug!(%partition, %epoch, log_end = %log.log_end, "the replica leads now");

@@ -71,8 +71,8 @@ impl Segments {
         self.cuts.note();
         let base = self.active.base_offset;
         let leaves_trace = start.leaves_traces && base < to && to <= start.offset;
-        if leaves_trace && let Some(trace) = trace::leave(env.disk, self.dir.path(), base, to)? {
-            trace.sync_data()?;
+        if leaves_trace {
+            trace::leave(env.disk, self.dir.path(), base, to)?;
         }
         if self.active.is_absent() {
             self.active = ActiveSegment::absent(to, env.wall_ms);

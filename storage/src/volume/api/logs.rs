@@ -31,6 +31,12 @@ impl Volume {
         self.partitions.view(partition)
     }
 
+    /// The start that a log has after a power loss. It follows a trim when a job has synced the checkpoint. `None` for an
+    /// offset store.
+    pub fn durable_start(&self, partition: &PartitionId) -> Option<Offset> {
+        self.partitions.logs.get(partition).map(|entry| entry.log().checkpoint_file().durable_start())
+    }
+
     /// The end of each open partition. Much cheaper than [`Self::log`] for each.
     pub fn log_ends(&self) -> impl Iterator<Item = (&PartitionId, Offset)> {
         let stores = self.partitions.stores.iter().map(|(id, store)| (id, store.view().log_end));

@@ -379,8 +379,16 @@ pub(crate) fn delete_records(
         logs.context.report_disk_error("delete records", &error);
         logs.check_failed();
     }
-    let log_start = logs.volume.log(partition).map(|log| log.log_start);
-    Ok(log_start.filter(|log_start| *log_start >= to).map_or(Deletion::Later(to), Deletion::Done))
+    let Some(start) = logs.volume.log(partition).map(|log| log.log_start).filter(|start| *start >= to) else {
+        return Ok(Deletion::Later(to));
+    };
+    let is_unsynced = logs.volume.durable_start(partition) < Some(to);
+    let mut awaited = Vec::from_iter(is_unsynced.then(|| logs.context.spu()));
+    if let Some(leader) = logs.leader_mut(partition) {
+        leader.on_deletion(to);
+        awaited.extend(leader.members_before(to));
+    }
+    Ok(Deletion::Done { start, awaited })
 }
 
 /// Returns an answer without records. If the consumer is beyond the offset that a new leader can confirm, it

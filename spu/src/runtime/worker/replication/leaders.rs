@@ -429,6 +429,7 @@ fn compare(
             let has_moved = leader.on_fetch(spu, report, now).map_err(|stale| {
                 ErrorDetail::not_written(Reason::StaleIncarnation, format!("SPU {spu}: {stale}"))
             })?;
+            leader.on_durable_start(spu, position.durable_start.map(offset));
             let high_watermark = leader.high_watermark();
             answer.high_watermark = high_watermark.get();
             if has_moved {

@@ -142,6 +142,7 @@ fn position(
         leader_epoch: follower.epoch.0,
         log_end: log.log_end.get(),
         durable_end: log.durable_end.get(),
+        durable_start: logs.volume.durable_start(partition).map(Offset::get),
         last_epoch: follower.compared_epoch(tip).map_or(0, |epoch| epoch.0),
         awaits_sync: logs.awaits_sync(partition),
         level: 0,

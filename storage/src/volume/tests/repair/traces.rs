@@ -100,6 +100,27 @@ fn a_trace_counts_after_a_kill() {
 }
 
 #[test]
+fn a_trace_counts_after_a_power_loss_that_has_kept_the_removal() {
+    let (disk, second) = trimmed_while_full();
+    disk.sync_dir(&dir()).unwrap();
+    disk.power_loss(PowerLoss::LosesAllUnsynced);
+    assert_eq!(start_and_hole(&disk), (second, None));
+}
+
+#[test]
+fn a_start_without_a_checkpoint_is_not_durable_until_there_is_room() {
+    let (disk, bases) = copy_and_bases();
+    let (mut volume, _) = open(shared(&disk), NOW);
+    disk.set_greedy(true);
+    volume.trim_head(&partition(0), bases[1]).unwrap();
+    assert_eq!(volume.durable_start(&partition(0)), Some(offset(0)));
+    disk.set_greedy(false);
+    disk.release();
+    volume.tick(NOW + Duration::from_secs(60), WALL_MS, &Default::default());
+    assert_eq!(volume.durable_start(&partition(0)), Some(bases[1]));
+}
+
+#[test]
 fn a_trace_does_not_stay_to_hide_a_later_loss() {
     for (disk, second) in [trimmed_while_full(), trimmed_by_earlier_build()] {
         open(shared(&disk), NOW).0.close(WALL_MS).unwrap();
