@@ -318,9 +318,9 @@ codes! {
         next "plimsoll partition elect PARTITION --to SPU --dry-run"
         alert page(60, Per::Volume, Source::Subject);
     RecordsLost "RECORDS_LOST" Critical
-        cause "All replicas of a partition were asked for these offsets, and none has them any more."
-        effect "Consumers are notified, and continue after the lost offsets. The rest of the partition is served as usual."
-        remedy "If an old disk or a node that held a replica still exists, bring it back: the records are then fetched automatically. Otherwise write them again from their source. The finding ends when retention has deleted the records around them; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 30d`."
+        cause "No replica of a partition has these offsets any more. Or its log may have come back shorter than it was acknowledged: after an unclean election, a power loss without syncs, the loss of its files, or from an old copy."
+        effect "Consumers are notified of missing offsets, and continue after them. A shorter log gives its lost offsets to new records. The rest of the partition is served as usual."
+        remedy "If an old disk or a node that held a replica still exists, bring it back: missing offsets are then fetched automatically. Otherwise write the records again from their source. The finding ends when retention has deleted the records around missing offsets, and 24 hours after a log came back shorter; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 1d`."
         next "plimsoll topic describe TOPIC"
         alert page(30, Per::Cluster, Source::AllNodes);
     ObjectsLost "OBJECTS_LOST" Critical

@@ -252,7 +252,12 @@ async fn a_node_that_is_set_back_costs_nobody_else_a_record_and_what_it_lacks_ca
     assert_eq!(consume(&client).await, ["0", "1", "2", "3", "4", "5", "6", "7"]);
     let well = eventually(limit(), "both have everything", || async {
         let (code, told) = stopped(&cluster).await?;
-        ensure!(code == Some(0) && told.is_none(), "{code:?}: {told:?}");
+        ensure!(told.is_none(), "{code:?}: {told:?}");
+        // The election has given up the records of the other history, so that finding stays.
+        let health: Value = serde_json::from_str(&cluster.command(&["health", "-o", "json"]).await?.stdout)?;
+        let faults =
+            health["findings"].as_array().context("a list")?.iter().filter(|it| it["severity"] != "note");
+        ensure!(faults.map(|it| &it["code"]).eq(["RECORDS_LOST"]), "{health}");
         Ok(())
     });
     well.await.expect("it follows again");

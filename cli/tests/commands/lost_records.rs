@@ -2,10 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::process::cluster::Cluster;
-use crate::process::terminate;
+use crate::process::{Folder, terminate};
 
 const RECORDS: u64 = 40;
 const LOST: i32 = 21;
@@ -60,5 +61,61 @@ fn lost_records_are_named_and_counted() {
     assert!(!err.contains("lost"), "{err}");
     let (code, _, err) = cluster.ask(&["consume", "t", "--until-end", "--on-trimmed", "fail"]);
     assert!(code == LOST && err.contains("lost on all replicas"), "{code}: {err}");
+    terminate(&mut cluster.server);
+}
+
+/// Stops the server, lets `damage` change the directory of its node, and starts it again.
+fn restart(cluster: &mut Cluster, damage: impl FnOnce(&Path)) {
+    let directory = segments(cluster)[0].1.ancestors().nth(3).unwrap().to_owned();
+    terminate(&mut cluster.server);
+    damage(&directory);
+    cluster.server.start().unwrap();
+    let (code, _, err) = cluster.ask(&["cluster", "ready", "--timeout", "60s"]);
+    assert_eq!(code, 0, "{err}{}", cluster.server.last_lines(15));
+}
+
+/// The topics that health names for lost records, without those of the system. Checks that each has its event.
+fn named_as_shorter(cluster: &Cluster) -> Vec<String> {
+    let health = cluster.json(&["cluster", "health"]);
+    let findings = health["findings"].as_array().unwrap().iter().filter(|it| it["code"] == "RECORDS_LOST");
+    let members = findings.flat_map(|finding| finding["members"].as_array().unwrap());
+    let names = members.map(|member| member["name"].as_str().unwrap().to_owned());
+    let names: Vec<_> = names.filter(|name| !name.starts_with("__")).collect();
+    let (_, events, _) = cluster.ask(&["events", "--kind", "unclean_election"]);
+    assert!(names.iter().all(|name| events.contains(name)), "{names:?}: {events}");
+    names
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "files that a person deletes or restores")]
+fn one_machine_tells_of_a_deleted_folder_and_of_an_old_copy() {
+    let mut cluster = Cluster::start("shorter");
+    assert_eq!(cluster.ask(&["topic", "create", "gone"]).0, 0);
+    assert_eq!(cluster.produce(&["gone"], b"a\nb\n").0, 0);
+    let folder = segments(&cluster)[0].1.parent().unwrap().to_owned();
+    assert_eq!(cluster.ask(&["topic", "create", "kept"]).0, 0);
+    assert_eq!(cluster.produce(&["kept"], b"a\n").0, 0);
+    restart(&mut cluster, |_| ());
+    assert_eq!(named_as_shorter(&cluster), [""; 0]);
+
+    restart(&mut cluster, |_| std::fs::remove_dir_all(folder).unwrap());
+    assert_eq!(named_as_shorter(&cluster), ["gone/0"]);
+    assert_eq!(cluster.ask(&["cluster", "health"]).0, 11);
+    assert_eq!(cluster.ask(&["topic", "delete", "gone"]).0, 0);
+    let elsewhere = Folder::new("shorter-copy");
+    let old = elsewhere.0.join("old");
+    restart(&mut cluster, |directory| copy(directory, &old));
+    cluster.wait(&["cluster", "health"], |health| health["verdict"] == "OK");
+
+    assert_eq!(cluster.produce(&["kept"], b"b\n").0, 0);
+    restart(&mut cluster, |directory| {
+        std::fs::remove_dir_all(directory).unwrap();
+        copy(&old, directory);
+    });
+    assert_eq!(named_as_shorter(&cluster), ["kept/0"]);
     terminate(&mut cluster.server);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use plimsoll_host::Permit;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, control_server::Control, entry::Change};
@@ -14,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::heartbeat::HeartbeatStream;
 use super::shared::Shared;
-use super::{answer, duplicates, feature_level, holdings, missing, request, returning};
+use super::{answer, duplicates, feature_level, holdings, losses, missing, request, returning};
 use crate::cluster::{ClusterState, Effect, Mismatch, Outcome, VolumeState};
 
 /// Service `plimsoll.v1.Control`.
@@ -58,6 +59,11 @@ impl ControlService {
                 %spu, replicas = doubts.replicas.len(), old_directories = doubts.old_volumes.len(),
                 "the storage node restarted without some of its records; these replicas can lead again when they have caught up"
             );
+        }
+        if let Some(note) = losses::note(&view.state, spu, doubts.losses)
+            && view.state.feature_level().has(Feature::Actors)
+        {
+            self.shared.change(Change::NoteActions(note)).await?;
         }
         if doubts.synced {
             self.end_former_run(&view.state, spu).await?;

@@ -36,6 +36,7 @@ mod judging;
 mod kafka_settings;
 mod loans;
 mod logins;
+mod losses;
 mod maintenance;
 mod members;
 mod memory;

@@ -18,6 +18,7 @@ use plimsoll_proto::v1;
 
 use super::facts::Heard;
 use super::holdings::last_known;
+use super::losses::{self, Directory};
 use crate::cluster::{CacheLoss, ClusterState, Partition, VolumeState};
 use crate::placement::Sizes;
 
@@ -35,6 +36,8 @@ pub(super) struct Doubts {
     /// True if some of these replicas are of topics that sync every record before its acknowledgement. The
     /// registration entry alone would take such replicas for complete.
     pub(super) synced: bool,
+    /// An event for each partition whose last complete replica is here, and has come back shorter.
+    pub(super) losses: Vec<v1::ClusterEvent>,
 }
 
 /// Compares a registration with the committed state and the last report of the node.
@@ -64,24 +67,32 @@ pub(super) fn doubts(
             }
         }
     }
-    let declared: BTreeMap<VolumeId, Age> = request
+    let declared: BTreeMap<VolumeId, (Age, Directory<'_>)> = request
         .volumes
         .iter()
         .filter_map(|facts| Some((VolumeId::from_slice(&facts.volume_id).ok()?, facts)))
         .map(|(id, facts)| (id, age(state, spu, id, facts, heard, &reported)))
         .collect();
     let mut doubts = Doubts {
-        old_volumes: declared.iter().filter(|(_, age)| **age != Age::Present).map(|(id, _)| *id).collect(),
-        missed_a_run: declared.values().any(|age| *age == Age::FormerRun),
+        old_volumes: declared
+            .iter()
+            .filter(|(_, (age, _))| *age != Age::Present)
+            .map(|(id, _)| *id)
+            .collect(),
+        missed_a_run: declared.values().any(|(age, _)| *age == Age::FormerRun),
         ..Doubts::default()
     };
     for (id, topic, partition) in state.partitions() {
         let Some(replica) = partition.replica(spu) else { continue };
-        let Some(age) = declared.get(&replica.volume) else { continue };
+        let Some((age, directory)) = declared.get(&replica.volume) else { continue };
+        let committed_end = sizes.committed_end(id, (spu, replica.volume));
         // Such a topic commits only synced records, so no power loss takes any of them.
-        let synced_end =
-            if topic.is_always_synced() { sizes.committed_end(id, (spu, replica.volume)) } else { 0 };
+        let synced_end = if topic.is_always_synced() { committed_end } else { 0 };
         let found = reported.get(&id).copied();
+        if partition.is_complete(spu) && !partition.is_whole_without(spu) {
+            let cause = losses::cause((topic, partition), found, committed_end, directory);
+            doubts.losses.extend(cause.map(|cause| losses::event(id, spu, cause)));
+        }
         let lacks_synced = found.is_some_and(|report| report.log_end < synced_end);
         if topic.config.offsets_area_bytes > 0 && is_damaged(found, *age, lacks_synced) {
             let (topic_id, partition) = (id.topic_id.to_bytes(), id.index);
@@ -163,15 +174,17 @@ enum Age {
     FormerRun,
 }
 
-fn age(
+fn age<'a>(
     state: &ClusterState,
     spu: SpuId,
     id: VolumeId,
-    facts: &v1::VolumeFacts,
+    facts: &'a v1::VolumeFacts,
     heard: Option<&Heard>,
     reported: &BTreeMap<PartitionId, &v1::ReplicaReport>,
-) -> Age {
-    let Some(before) = state.spu(spu) else { return Age::Present };
+) -> (Age, Directory<'a>) {
+    let Some(before) = state.spu(spu) else {
+        return (Age::Present, Directory { has: facts, had: None, missed_the_last_run: false });
+    };
     let took_part = before
         .volumes
         .get(&id)
@@ -187,15 +200,16 @@ fn age(
         let here = |partition: &Partition| partition.replica(spu).is_some_and(|replica| replica.volume == id);
         state.partitions().any(|(at, _, partition)| here(partition) && !reported.contains_key(&at))
     };
-    let has_less = had.is_some_and(|had| {
+    let has_less = had.as_ref().is_some_and(|had| {
         let comparable = had.replicas == facts.replicas || (facts.replicas < had.replicas && lacks_one());
         comparable && facts.log_ends_total < had.log_ends_total
     });
-    match (missed_the_last_run, has_less) {
+    let age = match (missed_the_last_run, has_less) {
         (true, _) => Age::FormerRun,
         (false, true) => Age::Shorter,
         (false, false) => Age::Present,
-    }
+    };
+    (age, Directory { has: facts, had, missed_the_last_run })
 }
 
 #[cfg(test)]

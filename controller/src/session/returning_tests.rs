@@ -277,3 +277,109 @@ fn a_power_loss_does_not_explain_that_synced_records_are_gone() {
         assert_eq!(cluster.set().contains(&1), stays, "{flush:?} {committed_end}");
     }
 }
+
+/// Node 1 has the only replica.
+fn alone(flush: v1::FlushPolicy) -> Cluster {
+    let mut cluster = Cluster::of(1);
+    let Change::CreateTopic(mut created) = topic("t", TOPIC, &[&[1]], 1) else {
+        unreachable!("it creates a topic");
+    };
+    created.config.get_or_insert_default().flush = flush.into();
+    cluster.done(Change::CreateTopic(created));
+    cluster
+}
+
+fn shorten(request: &mut v1::RegisterRequest) {
+    request.replicas[0].log_end -= 1;
+    request.volumes[0].log_ends_total -= 1;
+}
+
+fn lose_power(request: &mut v1::RegisterRequest) {
+    shorten(request);
+    request.replicas[0].cache_lost = true;
+}
+
+fn miss_a_run(request: &mut v1::RegisterRequest) {
+    request.volumes[0].known_nonces.remove(0);
+}
+
+fn lose_folder(request: &mut v1::RegisterRequest) {
+    request.replicas.clear();
+    (request.volumes[0].replicas, request.volumes[0].log_ends_total) = (0, 0);
+}
+
+#[test]
+fn a_single_replica_that_comes_back_shorter_gets_an_event_and_no_other_does() {
+    use v1::FlushPolicy::{Ack, Os};
+    type Case = (v1::FlushPolicy, u64, &'static [fn(&mut v1::RegisterRequest)], Option<&'static str>);
+    let cases: [Case; 13] = [
+        (Os, ENDS, &[], None),
+        (Os, ENDS, &[lose_power], Some("lost power")),
+        (Os, 0, &[lose_power], Some("lost power")),
+        (Ack, ENDS, &[lose_power], None),
+        (Ack, ENDS, &[lose_power, |request| request.replicas[0].lost_end = true], None),
+        (Ack, ENDS, &[lose_power, miss_a_run], Some("old copy")),
+        (Ack, ENDS, &[shorten], Some("old copy")),
+        (Ack, ENDS, &[miss_a_run], None),
+        (Ack, ENDS, &[|request| request.replicas[0].lost_end = true], Some("the end of its log")),
+        (Ack, ENDS, &[lose_folder], Some("begins empty")),
+        // The node has stopped before it created the log.
+        (Ack, 0, &[lose_folder], None),
+        // Its disk was replaced.
+        (Ack, 0, &[lose_folder, miss_a_run], Some("begins empty")),
+        (Ack, ENDS, &[lose_folder, |request| request.replicas.push(v1::ReplicaReport::unopened(&P0))], None),
+    ];
+    for (case, (flush, had, changes, expected)) in cases.into_iter().enumerate() {
+        let (cluster, mut request) = (alone(flush), request());
+        changes.iter().for_each(|change| change(&mut request));
+        let heard = Heard { incarnation: Incarnation(cluster.incarnation(1)), ..heard(had) };
+        let found = doubts(&cluster.state, &request, Some(&heard)).losses;
+        assert_eq!(found.len(), usize::from(expected.is_some()), "case {case}: {found:?}");
+        assert!(expected.is_none_or(|words| found[0].reason.contains(words)), "case {case}: {found:?}");
+    }
+}
+
+#[test]
+fn the_last_report_of_a_log_counts_before_the_sum_of_its_directory() {
+    for (committed_end, loses_power, is_lost) in
+        [(ENDS, false, false), (ENDS + 1, false, true), (ENDS + 1, true, true)]
+    {
+        let (cluster, mut request, mut sizes) = (alone(v1::FlushPolicy::Ack), request(), Sizes::default());
+        let volume_id = volume(1).to_bytes();
+        let before =
+            v1::ReplicaReport { volume_id, high_watermark: committed_end, ..request.replicas[0].clone() };
+        sizes.hear(&cluster.state, SpuId(1), &[before], Duration::ZERO);
+        request.replicas[0].cache_lost = loses_power;
+        let heard = Heard { incarnation: Incarnation(cluster.incarnation(1)), ..heard(ENDS + 9) };
+        let found = super::doubts(&cluster.state, &request, Some(&heard), &sizes).losses;
+        assert_eq!(found.len(), usize::from(is_lost), "{committed_end} {loses_power}");
+    }
+}
+
+#[test]
+fn one_of_several_replicas_loses_records_only_if_no_other_is_complete() {
+    let mut request = request();
+    shorten(&mut request);
+    for (cluster, expected) in [(Cluster::with_topic(), 0), (stopped(1, v1::FlushPolicy::Os), 1)] {
+        assert_eq!(doubts(&cluster.state, &request, Some(&heard(ENDS))).losses.len(), expected);
+    }
+}
+
+#[test]
+fn a_loss_is_noted_once_for_each_registration_and_shown_for_a_day() {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+    let (mut cluster, mut request) = (alone(v1::FlushPolicy::Os), request());
+    lose_power(&mut request);
+    let note = |cluster: &Cluster| {
+        losses::note(&cluster.state, SpuId(1), doubts(&cluster.state, &request, None).losses)
+    };
+    for run in [2, 3] {
+        cluster.done(Change::NoteActions(note(&cluster).expect("a new loss")));
+        assert_eq!(note(&cluster), None, "the node tries again");
+        cluster.register_as(1, run, &[(1, ENDS - 1)]);
+    }
+    let events = Vec::from_iter(cluster.state.events().after(0).filter(|it| it.kind == "unclean_election"));
+    assert_eq!(events.len(), 2);
+    assert_eq!(losses::recent(&cluster.state, events[1].time_ms + DAY_MS - 1), [events[1].clone()]);
+    assert_eq!(losses::recent(&cluster.state, events[1].time_ms + DAY_MS), []);
+}

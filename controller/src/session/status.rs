@@ -8,7 +8,7 @@ use plimsoll_proto::numbers::{millis, saturate};
 use plimsoll_proto::v1;
 
 use super::shared::Shared;
-use super::{cluster_time, missing, move_plan};
+use super::{cluster_time, losses, missing, move_plan};
 use crate::cluster::{Growth, footprint};
 use crate::placement;
 use crate::raft_runtime::{JournalState, View};
@@ -33,6 +33,7 @@ pub(super) fn status(shared: &Shared, view: &View) -> v1::ClusterStatusResponse 
         metadata_bytes: footprint(state),
         metadata_bytes_max: view.budget.footprint_max(Growth::Expansion),
         moves: move_plan::summary(shared, state),
+        losses: losses::recent(state, cluster_time::date_ms(shared)),
         stale: false,
         no_quorum: false,
         enforcement: state.access().enforcement().into(),

@@ -112,7 +112,7 @@ pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
     }
 }
 
-/// Adds records that no replica has. All replicas report them, but they count as one loss.
+/// Adds records that no replica has, and logs that came back shorter. All replicas report the former, but they count as one loss.
 pub(super) fn lost(picture: &Picture<'_>, found: &mut Occurrences) {
     let live = picture.status.spus.iter().filter(|spu| {
         let info = spu.info.as_ref();
@@ -126,9 +126,18 @@ pub(super) fn lost(picture: &Picture<'_>, found: &mut Occurrences) {
         let since = ranges.entry((partition, replica.from, replica.to)).or_insert(since_ms);
         *since = since_ms.min(*since);
     }
-    for ((name, from, to), since_ms) in ranges {
+    let holes = ranges.into_iter().map(|((name, from, to), since_ms)| {
+        (name, format!("no replica has offsets {from} to {to}"), since_ms)
+    });
+    let ends = picture.status.losses.iter().filter_map(|event| {
+        let detail = format!(
+            "spu {} may lack the last acknowledged records ({}); this finding ends after 24 hours",
+            event.spu_id, event.reason
+        );
+        Some((partition(picture, &event.topic_id, event.partition)?, detail, event.time_ms))
+    });
+    for (name, detail, since_ms) in holes.chain(ends) {
         let topic = name.rsplit_once('/').map_or_else(String::new, |(topic, _)| topic.to_owned());
-        let detail = format!("no replica has offsets {from} to {to}");
         let member = Member { name, detail, since_ms: Some(since_ms) };
         let is_listed = picture.topics.iter().any(|listed| listed.name == topic);
         found.add(Code::RecordsLost, member, if is_listed { vec![("TOPIC", topic)] } else { Vec::new() });

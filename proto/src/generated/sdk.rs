@@ -6601,6 +6601,9 @@ pub struct ClusterStatusResponse {
     /// Absent without mirrored topics.
     #[prost(message, optional, tag = "22")]
     pub mirror: ::core::option::Option<MirrorSummary>,
+    /// The partitions that may have lost acknowledged records in the last 24 hours, each with its last `unclean_election`.
+    #[prost(message, repeated, tag = "170")]
+    pub losses: ::prost::alloc::vec::Vec<ClusterEvent>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

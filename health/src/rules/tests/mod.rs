@@ -646,6 +646,15 @@ fn damage_is_told_with_what_stands_in_the_way_and_a_loss_once_for_all_replicas()
 }
 
 #[test]
+fn a_log_that_came_back_shorter_is_named_with_the_end_of_its_finding() {
+    let mut world = well();
+    let (topic_id, reason) = (vec![9; 16].into(), "the end of its log is missing".to_owned());
+    world.status.losses.push(ClusterEvent { topic_id, spu_id: 2, reason, time_ms: 7, ..Default::default() });
+    let summary = "orders/0: spu 2 may lack the last acknowledged records (the end of its log is missing); this finding ends after 24 hours";
+    assert_eq!(told(&world), [("RECORDS_LOST", summary.to_owned(), Some(7))]);
+}
+
+#[test]
 fn a_hidden_topic_is_not_taken_for_deleted_or_healthy() {
     let mut world = well();
     world.status.set_enforcement(plimsoll_proto::v1::Enforcement::On);
