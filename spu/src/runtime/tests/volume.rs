@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use plimsoll_host::Host;
 use plimsoll_proto::v1::{self, Acks, Outcome, Reason, VolumeState};
-use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
+use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use plimsoll_storage::space::sensor::ANSWER_DEADLINE;
 
 use crate::runtime::testing::{
@@ -227,4 +227,21 @@ async fn a_long_turn_of_the_worker_does_not_make_the_free_space_unknown() {
     // Unknown space would last only one turn, but the age of the level would still show it.
     assert!(Duration::from_millis(facts.since_ms) >= ANSWER_DEADLINE, "the level has changed: {facts:?}");
     slow.await.expect("an answer");
+}
+
+/// The metadata may arrive before the registration.
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_registration_tells_of_a_power_loss_even_if_the_topic_syncs() {
+    let synced = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(1, 1) };
+    let mut cluster = TestCluster::paused(1, 64 << 20, synced).await;
+    drop(produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await);
+    let disk = cluster.node(1).disk.clone();
+    cluster.nodes.clear();
+    cluster.let_time_pass().await;
+    disk.power_loss(PowerLoss::LosesAllUnsynced);
+    cluster.nodes.push(start(&cluster.host, 1, &disk).await);
+    cluster.publish();
+    let control = cluster.node(1).handle.control();
+    control.announce_run([7; 16]).await;
+    assert!(cluster.node(1).handle.control().replica_reports()[0].cache_lost);
 }

@@ -387,7 +387,9 @@ impl Reconcile<'_> {
         let replica = self.logs.replicas.entry(*partition).or_insert_with(new);
         replica.settings = settings;
         replica.arrival = arrival;
-        if replica.flush_ack() && wanted.always_synced && !damaged {
+        // The registration must tell of a power loss. Without it, the controllers take a shorter log for an old copy.
+        let is_told = self.logs.context.incarnation().is_some();
+        if replica.flush_ack() && wanted.always_synced && !damaged && is_told {
             self.logs.doubts.was_synced(&mut self.logs.volume, partition);
         }
         true
