@@ -163,6 +163,8 @@ async fn an_unclean_election_names_the_offsets_at_risk_and_is_held_only_when_tol
     let events = events().await;
     let unclean: Vec<_> = events.iter().filter(|event| event.kind == "unclean_election").collect();
     assert!(unclean.len() == 1 && unclean[0].reason.contains("offsets at risk: 5 and on"), "{unclean:?}");
+    let health = cluster.command(&["cluster", "health"]).await.expect("it ends").stdout;
+    assert!(health.contains("RECORDS_LOST") && health.contains("offsets at risk: 5 and on"), "{health}");
     // The records 5, 6 and 7 were at risk, and are lost.
     produce(&client, 100..101).await;
     assert_eq!(consume(&client).await, ["0", "1", "2", "3", "4", "100"]);
@@ -252,12 +254,9 @@ async fn a_node_that_is_set_back_costs_nobody_else_a_record_and_what_it_lacks_ca
     assert_eq!(consume(&client).await, ["0", "1", "2", "3", "4", "5", "6", "7"]);
     let well = eventually(limit(), "both have everything", || async {
         let (code, told) = stopped(&cluster).await?;
-        ensure!(told.is_none(), "{code:?}: {told:?}");
-        // The election has given up the records of the other history, so that finding stays.
-        let health: Value = serde_json::from_str(&cluster.command(&["health", "-o", "json"]).await?.stdout)?;
-        let faults =
-            health["findings"].as_array().context("a list")?.iter().filter(|it| it["severity"] != "note");
-        ensure!(faults.map(|it| &it["code"]).eq(["RECORDS_LOST"]), "{health}");
+        // The election is clean if the leader had already taken the other replica into its in-sync set.
+        let expected = if partition(&client).lossy_epoch == 0 { 0 } else { 11 };
+        ensure!(code == Some(expected) && told.is_none(), "{code:?}: {told:?}");
         Ok(())
     });
     well.await.expect("it follows again");

@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::process::browser::eventually;
 use crate::process::cluster::Cluster;
 use crate::process::{Folder, terminate};
 
@@ -70,8 +71,10 @@ fn restart(cluster: &mut Cluster, damage: impl FnOnce(&Path)) {
     terminate(&mut cluster.server);
     damage(&directory);
     cluster.server.start().unwrap();
-    let (code, _, err) = cluster.ask(&["cluster", "ready", "--timeout", "60s"]);
-    assert_eq!(code, 0, "{err}{}", cluster.server.last_lines(15));
+    eventually(|| match cluster.ask(&["cluster", "ready"]) {
+        (0, ..) => Ok(()),
+        (.., err) => Err(err),
+    });
 }
 
 /// The topics that health names for lost records, without those of the system. Checks that each has its event.
