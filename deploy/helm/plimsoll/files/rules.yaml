@@ -623,8 +623,8 @@ groups:
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: RECORDS_LOST, from: all }
         annotations:
-          summary: "All replicas of a partition were asked for these offsets, and none has them any more"
-          remedy: "If an old disk or a node that held a replica still exists, bring it back: the records are then fetched automatically. Otherwise write them again from their source. The finding ends when retention has deleted the records around them; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 30d`."
+          summary: "No replica of a partition has these offsets any more"
+          remedy: "If an old disk or a node that held a replica still exists, bring it back: missing offsets are then fetched automatically. Otherwise write the records again from their source. The finding ends when retention has deleted the records around missing offsets, and 24 hours after a log came back shorter; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 1d`."
           next: |-
             plimsoll cluster health
           runbook: "docs/runbooks.md#records_lost"

@@ -651,7 +651,8 @@ fn a_log_that_came_back_shorter_is_named_with_the_end_of_its_finding() {
     let (topic_id, reason) = (vec![9; 16].into(), "the end of its log is missing".to_owned());
     world.status.losses.push(ClusterEvent { topic_id, spu_id: 2, reason, time_ms: 7, ..Default::default() });
     let summary = "orders/0: spu 2 may lack the last acknowledged records (the end of its log is missing); this finding ends after 24 hours";
-    assert_eq!(told(&world), [("RECORDS_LOST", summary.to_owned(), Some(7))]);
+    let [finding] = world.findings().try_into().unwrap();
+    assert_eq!((finding.code, &*finding.summary, finding.since_ms), ("RECORDS_LOST", summary, Some(7)));
 }
 
 #[test]
