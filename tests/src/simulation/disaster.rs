@@ -43,6 +43,8 @@ struct Disaster<'a> {
     /// The cluster that the program uses.
     client: RefCell<Client>,
     is_in_a_hurry: Cell<bool>,
+    /// True if the cluster lives on without its disk, and so without the records since its last back-up.
+    has_lost_disk: Cell<bool>,
 }
 
 pub(super) async fn run(observer: &Observer) -> Result<(), Problem> {
@@ -56,6 +58,7 @@ pub(super) async fn run(observer: &Observer) -> Result<(), Problem> {
         store,
         client: RefCell::new(original.client.clone()),
         is_in_a_hurry: Cell::default(),
+        has_lost_disk: Cell::default(),
     };
     let lacks_room = disaster.random.below(4) == 0;
     disaster.fill(&original.client, lacks_room).await?;
@@ -139,6 +142,7 @@ impl Disaster<'_> {
         self.observer.line("a disaster takes the only disk beside a living controller");
         let volume_id = cluster.client.metadata().spus[&SpuId(1)].volumes[0].volume_id.clone();
         cluster.lose_disk();
+        self.has_lost_disk.set(true);
         cluster.restart_node(Some(self.store.seen_by(1, &self.observer.host))).await?;
         let request = ReplaceRequest { volume_id, dry_run: false };
         retry(self.observer, "replace the disk", async || {
@@ -232,6 +236,9 @@ impl Disaster<'_> {
                 _ => clock.sleep(Duration::from_secs(1)).await,
             }
         }
+        if self.has_lost_disk.get() && witness.said().iter().all(|said| said.code != "RECORDS_LOST") {
+            return Err(format!("the only disk was lost, but health says {:?}", witness.said()).into());
+        }
         if has_bulky {
             retry(self.observer, "read the bulky topic", async || match values(client, BULKY).await?.len() {
                 0 => Err("it is empty".into()),
@@ -247,6 +254,9 @@ impl Disaster<'_> {
         let now = self.observer.host.clock.now();
         if !is_served {
             witness.trouble(now, Trouble::Recovery, None);
+        }
+        if self.has_lost_disk.get() {
+            witness.trouble(now, Trouble::Damage, None);
         }
         // The store has its faults, and the disk may be tiny.
         for trouble in [Trouble::Store, Trouble::Room] {
