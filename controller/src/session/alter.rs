@@ -41,15 +41,10 @@ pub(super) async fn alter(
             flush::note(&mut wanted, request.flush());
         }
         kafka_settings::check(&view.state, &wanted)?;
-        let after = v1::TopicInfo {
-            config: Some(config),
-            kafka_settings: wanted.clone(),
-            inherited: topic.inherited.clone(),
-            ..Default::default()
-        };
+        let shown = Some(flush::acting(config, &wanted, topic.inherited.as_ref()));
         if config == topic.config && wanted == topic.kafka_settings {
             let version = view.state.version().0;
-            return Ok(v1::AlterTopicResponse { config: after.shown_config(), version });
+            return Ok(v1::AlterTopicResponse { config: shown, version });
         }
         let entry = v1::AlterTopicEntry {
             topic_id: id.to_bytes(),
@@ -63,7 +58,7 @@ pub(super) async fn alter(
         let proposed = shared.propose(Change::AlterTopic(entry)).await?;
         match proposed.applied {
             Outcome::Changed(_) => {
-                return Ok(v1::AlterTopicResponse { config: after.shown_config(), version: proposed.index });
+                return Ok(v1::AlterTopicResponse { config: shown, version: proposed.index });
             }
             Outcome::NoOp(Mismatch::OtherConfig) => {}
             Outcome::NoOp(Mismatch::UnknownPartition) => return Err(topics::unknown(&name)),

@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
-use plimsoll_proto::v1;
+use plimsoll_proto::settings::flush;
+use plimsoll_proto::v1::{self, FlushPolicy};
 
 use crate::cluster::{ClusterState, Partition, Topic};
 
@@ -47,7 +48,7 @@ pub(super) fn cause(
         && differs.is_some_and(|had| has.replicas == had.replicas && has.log_ends_total < had.log_ends_total);
     let cause = if found.is_unopened() {
         return None;
-    } else if found.cache_lost && !topic.is_always_synced() {
+    } else if found.cache_lost && !syncs_all(topic, partition) {
         // Several replicas hold an election.
         (partition.replicas.len() == 1)
             .then_some("its node lost power or a sync before all records were synced")?
@@ -59,6 +60,13 @@ pub(super) fn cause(
         return None;
     };
     Some(format!("{cause}; the log ends at offset {}", found.log_end))
+}
+
+/// True if the partition acknowledges only synced records.
+fn syncs_all(topic: &Topic, partition: &Partition) -> bool {
+    let policy = flush::acting(topic.config, &topic.kafka_settings, topic.inherited.as_ref()).flush();
+    topic.is_always_synced()
+        || (partition.replicas.len() == 1 && matches!(policy, FlushPolicy::Unspecified | FlushPolicy::Ack))
 }
 
 pub(super) fn event(id: PartitionId, spu: SpuId, reason: String) -> v1::ClusterEvent {

@@ -5,7 +5,7 @@
 
 use super::table::FLUSH;
 use crate::topic::KafkaSettings;
-use crate::v1::{FlushPolicy, PartitionInfo, TopicConfig, TopicInfo};
+use crate::v1::{FlushPolicy, PartitionInfo, TopicConfig, TopicDefaults, TopicInfo};
 
 /// The name under which a topic keeps the choice among its Kafka settings. Kafka clients neither see nor set it.
 pub const CHOICE: &str = "plimsoll.flush";
@@ -27,22 +27,23 @@ pub fn stored(mut config: TopicConfig) -> TopicConfig {
     config
 }
 
-impl TopicInfo {
-    /// The flush policy that acts. `Unspecified` is `auto`.
-    pub fn flush(&self) -> FlushPolicy {
-        let chose_os = match self.kafka_settings.get(CHOICE) {
-            Some(choice) => choice == "os",
-            None => {
-                self.inherited.as_ref().and_then(|defaults| defaults.get(FLUSH))
-                    == Some(FlushPolicy::Os as u64)
-            }
-        };
-        match self.config.unwrap_or_default().flush() {
-            FlushPolicy::Os if !chose_os => FlushPolicy::Unspecified,
-            other => other,
-        }
+/// A stored configuration with the flush policy that acts. `Unspecified` is `auto`.
+pub fn acting(
+    mut config: TopicConfig,
+    settings: &KafkaSettings,
+    inherited: Option<&TopicDefaults>,
+) -> TopicConfig {
+    let chose_os = match settings.get(CHOICE) {
+        Some(choice) => choice == "os",
+        None => inherited.and_then(|defaults| defaults.get(FLUSH)) == Some(FlushPolicy::Os as u64),
+    };
+    if config.flush() == FlushPolicy::Os && !chose_os {
+        config.set_flush(FlushPolicy::Unspecified);
     }
+    config
+}
 
+impl TopicInfo {
     /// The flush policy for the replicas of one partition. A single replica is always alone, so `auto` is `ack` there. That
     /// includes the copy that a move makes of it.
     pub fn flush_of(&self, partition: &PartitionInfo) -> FlushPolicy {
@@ -50,7 +51,7 @@ impl TopicInfo {
             Some(moving) => moving.from.len() == 1 && moving.to.len() == 1,
             None => partition.replicas.len() == 1,
         };
-        match self.flush() {
+        match self.shown_config().unwrap_or_default().flush() {
             FlushPolicy::Unspecified if is_single => FlushPolicy::Ack,
             other => other,
         }
@@ -58,7 +59,7 @@ impl TopicInfo {
 
     /// The configuration as users see it, with the flush policy that acts.
     pub fn shown_config(&self) -> Option<TopicConfig> {
-        self.config.map(|config| TopicConfig { flush: self.flush().into(), ..config })
+        self.config.map(|config| acting(config, &self.kafka_settings, self.inherited.as_ref()))
     }
 }
 
@@ -67,7 +68,6 @@ mod tests {
     use FlushPolicy::{Ack, Os, Unspecified as Auto};
 
     use super::*;
-    use crate::v1::TopicDefaults;
 
     #[test]
     fn a_topic_has_the_policy_os_only_if_a_user_chose_it() {
@@ -88,7 +88,11 @@ mod tests {
                 ..TopicInfo::default()
             };
             given.iter().for_each(|policy| note(&mut topic.kafka_settings, *policy));
-            assert_eq!(topic.flush(), acting, "{of_cluster:?}, {given:?}");
+            assert_eq!(
+                topic.shown_config().map(|config| config.flush()),
+                Some(acting),
+                "{of_cluster:?}, {given:?}"
+            );
         }
     }
 }

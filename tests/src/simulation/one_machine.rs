@@ -1,7 +1,7 @@
 //! One machine with default settings, as `plimsoll standalone` runs it: a controller and a node that fail together.
 //!
 //! Its power is cut, its syncs fail, its disk fills, and it starts with a wrong clock. A producer writes all the time. In the
-//! end, each acknowledged record must be there, at its offset.
+//! end, each acknowledged record must be there, at its offset, and health must name no loss.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -267,10 +267,11 @@ async fn write_and_check(
             }
         }
     }
-    match missing.first_key_value() {
-        Some(first) => {
-            Err(format!("{} acknowledged records are missing, first {first:?}", missing.len()).into())
-        }
+    if let Some(first) = missing.first_key_value() {
+        return Err(format!("{} acknowledged records are missing, first {first:?}", missing.len()).into());
+    }
+    match client.admin().cluster_status().await?.losses.first() {
+        Some(loss) => Err(format!("health names a loss, although there was none: {loss:?}").into()),
         None => Ok(()),
     }
 }
