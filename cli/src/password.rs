@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 
 use plimsoll_host::config::Secret;
-use plimsoll_host::text::{self, Encoding};
+use plimsoll_host::text;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
@@ -54,13 +54,9 @@ fn ask(text: &str) {
     drop(write!(err, "{text}").and_then(|()| err.flush()));
 }
 
-async fn line(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Secret, Failure> {
+async fn line(input: &mut (impl AsyncBufRead + Send + Unpin)) -> Result<Secret, Failure> {
     let mut bytes = Vec::new();
-    input.take(BYTES_MAX).read_until(b'\n', &mut bytes).await?;
-    // This line end has a second byte.
-    if bytes.ends_with(b"\n") && Encoding::of(&bytes).0 == Encoding::Utf16LittleEndian {
-        input.take(1).read_to_end(&mut bytes).await?;
-    }
+    text::in_utf8(input.take(BYTES_MAX)).await?.read_until(b'\n', &mut bytes).await?;
     first_line(text::of_file(&bytes)).map_err(|why| Failure::new(Code::Failed, why))
 }
 

@@ -2,14 +2,20 @@
 //! encodings have no mark, so they are not guessed. The error names the place and the remedy.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::io::{self, Read as _};
 use std::path::Path;
+use std::pin::Pin;
 
+use bytes::Bytes;
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
+use futures::{StreamExt as _, stream};
 use plimsoll_proto::numbers::saturate;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _};
+use tokio_util::io::{ReaderStream, StreamReader};
 
 /// No file of settings, keys or certificates is larger.
 const FILE_BYTES_MAX: u64 = 4 << 20;
+const DAMAGED: &str = "damaged UTF-16: the file was cut off, or has half of a surrogate pair";
 
 /// Reads a file that people write, with `\n` as its only line end. Blocks.
 ///
@@ -62,139 +68,87 @@ pub fn of_file(bytes: &[u8]) -> io::Result<String> {
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// Encoding of a file, according to its first bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
-    /// With a byte-order mark (EF BB BF) or without one.
-    Utf8,
-    /// Byte-order mark FF FE.
-    Utf16LittleEndian,
-    /// Byte-order mark FE FF.
-    Utf16BigEndian,
+/// Removes the byte-order mark of a stream, and converts UTF-16 to UTF-8. Other bytes pass unchanged, whether they are text or not.
+///
+/// # Errors
+/// The error of `input`. A later read fails with `InvalidData` at the place where UTF-16 is damaged.
+pub async fn in_utf8<'a>(
+    mut input: impl AsyncBufRead + Send + Unpin + 'a,
+) -> io::Result<Pin<Box<dyn AsyncBufRead + Send + 'a>>> {
+    // A first line that is shorter than a mark must not wait for the second.
+    let mut beginning = Vec::new();
+    if (&mut input).take(3).read_until(b'\n', &mut beginning).await? == 0 {
+        return Ok(Box::pin(tokio::io::empty()));
+    }
+    let (encoding, mark) = Encoding::for_bom(&beginning).unwrap_or((UTF_8, 0));
+    let input = tokio::io::AsyncReadExt::chain(io::Cursor::new(beginning.split_off(mark)), input);
+    if encoding == UTF_8 {
+        return Ok(Box::pin(input));
+    }
+    let mut decoder = encoding.new_decoder_without_bom_handling();
+    let chunks_and_end = ReaderStream::new(input).chain(stream::iter([Ok(Bytes::new())]));
+    let texts = chunks_and_end.flat_map(move |chunk| {
+        stream::iter(match chunk.map(|bytes| convert(&mut decoder, &bytes, bytes.is_empty())) {
+            Ok(Ok(text)) => vec![Ok(Bytes::from(text))],
+            Ok(Err(good)) => vec![Ok(good.into()), Err(io::Error::new(io::ErrorKind::InvalidData, DAMAGED))],
+            Err(error) => vec![Err(error)],
+        })
+    });
+    Ok(Box::pin(StreamReader::new(texts)))
 }
 
-impl Encoding {
-    /// The encoding of a file that begins with these bytes, and the length of its byte-order mark.
-    ///
-    /// ```
-    /// use plimsoll_host::text::Encoding;
-    ///
-    /// assert_eq!(Encoding::of(b"\xef\xbb\xbfa"), (Encoding::Utf8, 3));
-    /// assert_eq!(Encoding::of(b"\xff\xfea\0"), (Encoding::Utf16LittleEndian, 2));
-    /// assert_eq!(Encoding::of(b"a"), (Encoding::Utf8, 0));
-    /// ```
-    pub fn of(beginning: &[u8]) -> (Self, usize) {
-        match beginning {
-            [0xef, 0xbb, 0xbf, ..] => (Self::Utf8, 3),
-            [0xff, 0xfe, ..] => (Self::Utf16LittleEndian, 2),
-            [0xfe, 0xff, ..] => (Self::Utf16BigEndian, 2),
-            _ => (Self::Utf8, 0),
-        }
-    }
-
-    /// Decodes bytes without a byte-order mark.
-    ///
-    /// # Errors
-    /// [`NotText`] with the first wrong byte.
-    pub fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-        let of = match self {
-            Self::Utf8 => return utf8(bytes).map(Cow::Borrowed),
-            Self::Utf16LittleEndian => u16::from_le_bytes,
-            Self::Utf16BigEndian => u16::from_be_bytes,
-        };
-        let (units, rest) = bytes.as_chunks::<2>();
-        let mut text = String::with_capacity(bytes.len());
-        for letter in char::decode_utf16(units.iter().copied().map(of)) {
-            let wrong = |_| NotText::after(&text, Wrong::Surrogate);
-            text.push(letter.map_err(wrong)?);
-        }
-        if rest.is_empty() { Ok(Cow::Owned(text)) } else { Err(NotText::after(&text, Wrong::Half)) }
-    }
+/// The error has the text before the damage.
+fn convert(decoder: &mut Decoder, bytes: &[u8], is_last: bool) -> Result<String, String> {
+    let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut text = String::with_capacity(room.unwrap_or_default());
+    let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
+    if result == DecoderResult::InputEmpty { Ok(text) } else { Err(text) }
 }
 
 /// Decodes a whole file, without its byte-order mark.
-///
-/// # Errors
-/// [`NotText`]: save the file as UTF-8.
-///
-/// ```
-/// let saved_by_an_editor = b"\xff\xfea\0\n\0";
-/// assert_eq!(plimsoll_host::text::decode(saved_by_an_editor).unwrap(), "a\n");
-/// ```
-pub fn decode(file: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let (encoding, mark) = Encoding::of(file);
-    encoding.decode(&file[mark..])
+fn decode(file: &[u8]) -> Result<Cow<'_, str>, NotText> {
+    let (encoding, mark) = Encoding::for_bom(file).unwrap_or((UTF_8, 0));
+    if encoding == UTF_8 {
+        return utf8(&file[mark..]).map(Cow::Borrowed);
+    }
+    let text = convert(&mut encoding.new_decoder(), file, true);
+    text.map(Cow::Owned).map_err(|good| NotText::after(good.as_bytes(), DAMAGED.to_owned()))
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str, NotText> {
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => text,
-        Err(error) => {
-            let (good, bad) = bytes.split_at(error.valid_up_to());
-            let good = std::str::from_utf8(good).unwrap_or_default();
-            return Err(NotText::after(good, Wrong::Byte(bad.first().copied().unwrap_or_default())));
-        }
-    };
-    // No text contains a zero byte, but UTF-16 without a mark is full of them.
-    match text.find('\0') {
-        Some(at) => Err(NotText::after(&text[..at], Wrong::Byte(0))),
-        None => Ok(text),
-    }
+/// Checks that bytes are text in UTF-8.
+///
+/// # Errors
+/// [`NotText`] with the first wrong byte.
+pub fn utf8(bytes: &[u8]) -> Result<&str, NotText> {
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        let (good, bad) = bytes.split_at(error.valid_up_to());
+        let remedy =
+            "save it as UTF-8, or convert it: `iconv -f WINDOWS-1252 -t UTF-8`, if that is its encoding";
+        NotText::after(good, format!("0x{:02X} is not UTF-8; {remedy}", bad[0]))
+    })?;
+    let Some(zero) = text.find('\0') else { return Ok(text) };
+    let why = "0x00 does not occur in text, except in UTF-16 without a byte-order mark; \
+               convert it with `iconv -f UTF-16LE -t UTF-8`";
+    Err(NotText::after(&bytes[..zero], why.to_owned()))
 }
 
 /// Bytes that are not valid text in the expected encoding.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}, byte {byte}: {wrong}")]
+#[error("line {line}, byte {byte}: {why}")]
 pub struct NotText {
     /// Line number, from 1.
     pub line: u64,
     /// Byte within the line, from 1, counted in UTF-8.
     pub byte: u64,
-    wrong: Wrong,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wrong {
-    Byte(u8),
-    Surrogate,
-    Half,
+    /// The cause and the remedy.
+    pub why: String,
 }
 
 impl NotText {
-    fn after(good: &str, wrong: Wrong) -> Self {
-        let line = good.bytes().filter(|byte| *byte == b'\n').count() + 1;
-        let byte = good.len() - good.rfind('\n').map_or(0, |at| at + 1) + 1;
-        let number = |number| saturate::<u64>(number);
-        Self { line: number(line), byte: number(byte), wrong }
-    }
-
-    /// Byte and cause, for callers that name the line themselves.
-    pub fn within_line(&self) -> String {
-        format!("byte {}: {}", self.byte, self.wrong)
-    }
-
-    /// The same error with another line number, for callers that decoded only this line of a file.
-    #[must_use]
-    pub fn in_line(self, line: u64) -> Self {
-        Self { line, ..self }
-    }
-}
-
-impl fmt::Display for Wrong {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Byte(0) => f.write_str(
-                "0x00 does not occur in text, except in UTF-16 without a byte-order mark; \
-                 convert it with `iconv -f UTF-16LE -t UTF-8`",
-            ),
-            Self::Byte(byte) => write!(
-                f,
-                "0x{byte:02X} is not UTF-8; save it as UTF-8, or convert it: `iconv -f WINDOWS-1252 -t UTF-8`, \
-                 if that is its encoding"
-            ),
-            Self::Surrogate => f.write_str("half of a surrogate pair: damaged UTF-16; save it as UTF-8"),
-            Self::Half => f.write_str("UTF-16 ends within a character: the file was cut off"),
-        }
+    fn after(good: &[u8], why: String) -> Self {
+        let line = good.iter().filter(|byte| **byte == b'\n').count() + 1;
+        let byte = good.iter().rev().take_while(|byte| **byte != b'\n').count() + 1;
+        Self { line: saturate(line), byte: saturate(byte), why }
     }
 }
 
@@ -216,6 +170,17 @@ mod tests {
             assert_eq!(decode(&file).as_deref(), Ok(text), "{file:x?}");
         }
         assert_eq!(decode(b"").as_deref(), Ok(""));
+    }
+
+    #[tokio::test]
+    async fn a_line_of_a_stream_does_not_wait_for_the_next() {
+        for sent in [&b"a\n"[..], b"\xef\xbb\xbfa\n", b"\xff\xfea\0\n\0", b"\xfe\xff\0a\0\n"] {
+            let (_writer, silent) = tokio::io::duplex(1);
+            let open = tokio::io::BufReader::new(tokio::io::AsyncReadExt::chain(sent, silent));
+            let line = async { in_utf8(open).await?.lines().next_line().await };
+            let line = futures::FutureExt::now_or_never(line).expect("no wait");
+            assert_eq!(line.expect("text").as_deref(), Some("a"), "{sent:x?}");
+        }
     }
 
     #[test]

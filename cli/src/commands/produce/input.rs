@@ -7,7 +7,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use clap::ValueEnum;
 use plimsoll_client::Record;
-use plimsoll_host::text::Encoding;
+use plimsoll_host::text::{self, NotText};
 use serde::Deserialize;
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
@@ -102,8 +102,6 @@ pub(super) struct Input {
     lines: Pin<Box<dyn AsyncBufRead + Send>>,
     number: u64,
     line: Vec<u8>,
-    /// Known after the first line.
-    encoding: Option<Encoding>,
     /// True if the first line ends as on Windows. Then all lines do.
     carriage_returns: bool,
     /// True if the input has carriage returns but no line feed, as in files of old Macintosh programs.
@@ -149,7 +147,6 @@ impl Input {
             lines,
             number: 0,
             line: Vec::new(),
-            encoding: None,
             carriage_returns: false,
             returns_alone: false,
             doubted: false,
@@ -196,6 +193,10 @@ impl Input {
     async fn next_line(&mut self) -> Result<bool, Failure> {
         self.line.clear();
         if let Err(error) = self.read_line().await {
+            if error.kind() == std::io::ErrorKind::InvalidData {
+                let (line, byte) = (self.number + 1, self.line.len() + 1);
+                return Err(self.wrong(&format!("line {line}, byte {byte}: {error}")));
+            }
             let why = format!("{}: {error}; {} lines were read before", self.name, self.number);
             return Err(Failure::new(Code::Failed, why));
         }
@@ -211,19 +212,6 @@ impl Input {
                 number - 1
             );
             return Err(Failure::new(Code::Failed, why));
-        }
-        if number == 1 {
-            let (_, mark) = Encoding::of(&self.line);
-            self.line.drain(..mark);
-            if self.line.is_empty() {
-                return Ok(false);
-            }
-        }
-        if let Some(utf16) = self.encoding.filter(|encoding| *encoding != Encoding::Utf8) {
-            match utf16.decode(&self.line) {
-                Ok(text) => self.line = text.into_owned().into_bytes(),
-                Err(wrong) => return Err(self.wrong(&wrong.in_line(number).to_string())),
-            }
         }
         self.cut_end();
         Ok(true)
@@ -241,9 +229,10 @@ impl Input {
         if self.doubted {
             return;
         }
-        if let Err(wrong) = Encoding::Utf8.decode(&self.line) {
+        if let Err(wrong) = text::utf8(&self.line) {
             self.doubted = true;
-            say(format!("{}: {}; records are sent byte for byte", self.name, wrong.in_line(self.number)));
+            let wrong = NotText { line: self.number, ..wrong };
+            say(format!("{}: {wrong}; records are sent byte for byte", self.name));
         }
     }
 
@@ -263,33 +252,11 @@ impl Input {
 
     /// Reads to the end of a line, but at most one byte more than the limit.
     async fn read_line(&mut self) -> std::io::Result<()> {
-        loop {
-            let room = u64::try_from((LINE_BYTES_MAX + 1).saturating_sub(self.line.len())).unwrap_or(0);
-            let read = (&mut self.lines).take(room).read_until(b'\n', &mut self.line).await?;
-            let encoding = *self.encoding.get_or_insert_with(|| Encoding::of(&self.line).0);
-            if read == 0 || self.line.last() != Some(&b'\n') {
-                return Ok(());
-            }
-            // In UTF-16 a line feed has two bytes, and each of them may belong to another character.
-            let length = self.line.len();
-            match encoding {
-                Encoding::Utf8 => return Ok(()),
-                Encoding::Utf16LittleEndian if length % 2 == 1 => {
-                    let mut next = [0];
-                    if self.lines.read(&mut next).await? == 0 {
-                        return Ok(());
-                    }
-                    self.line.push(next[0]);
-                    if next[0] == 0 {
-                        return Ok(());
-                    }
-                }
-                Encoding::Utf16BigEndian if length.is_multiple_of(2) && self.line[length - 2] == 0 => {
-                    return Ok(());
-                }
-                Encoding::Utf16LittleEndian | Encoding::Utf16BigEndian => {}
-            }
+        if self.number == 0 {
+            self.lines =
+                text::in_utf8(std::mem::replace(&mut self.lines, Box::pin(tokio::io::empty()))).await?;
         }
+        (&mut self.lines).take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut self.line).await.map(drop)
     }
 }
 
@@ -333,9 +300,9 @@ fn of_json(line: &[u8]) -> Result<Record, String> {
         return Err("not a JSON record: expected an object, such as {\"value\":\"x\"}".to_owned());
     }
     let text =
-        Encoding::Utf8.decode(line).map_err(|wrong| format!("not a JSON record: {}", wrong.within_line()))?;
+        text::utf8(line).map_err(|wrong| format!("not a JSON record: byte {}: {}", wrong.byte, wrong.why))?;
     let json: JsonRecord =
-        serde_json::from_str(&text).map_err(|error| format!("not a JSON record: {}", what(&error)))?;
+        serde_json::from_str(text).map_err(|error| format!("not a JSON record: {}", what(&error)))?;
     if json.key.is_none() && json.value.is_none() {
         return Err("not a JSON record: it has neither key nor value".to_owned());
     }
@@ -510,5 +477,9 @@ mod tests {
         );
         let cut = &utf16("ab", u16::to_le_bytes)[..5];
         assert!(read(cut, Shape::Lines).await.1.expect("half a character").contains("line 1, byte 2"));
+        let damaged = [&utf16("a\nb", u16::to_le_bytes)[..], b"\x00\xdcc\0\n\0"].concat();
+        let (lines, failure) = read(&damaged, Shape::Lines).await;
+        assert_eq!(lines, [(1, "a".to_owned())]);
+        assert!(failure.expect("half a pair").contains("line 2, byte 2: damaged UTF-16"));
     }
 }
