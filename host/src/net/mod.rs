@@ -83,6 +83,9 @@ pub struct Io {
     stall: Stall,
     /// Set on connections that a listener accepted.
     place: Option<connections::Place>,
+    /// True if HTTP requests go to a proxy, so they must have the whole URL.
+    #[cfg(feature = "server")]
+    leads_to_proxy: bool,
 }
 
 impl Io {
@@ -97,7 +100,15 @@ impl Io {
     }
 
     fn of(inner: impl Duplex + 'static, peer: Peer) -> Self {
-        Self { inner: Box::new(inner), peer, ahead: BytesMut::new(), stall: Stall::default(), place: None }
+        Self {
+            inner: Box::new(inner),
+            peer,
+            ahead: BytesMut::new(),
+            stall: Stall::default(),
+            place: None,
+            #[cfg(feature = "server")]
+            leads_to_proxy: false,
+        }
     }
 
     /// Waits for the first bytes, which stay to be read. False if the other end closes the connection before.

@@ -1,9 +1,12 @@
 //! HTTP/1.1 requests with a JSON body, to receivers of notifications.
 
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use std::future::{Ready, ready};
+use std::sync::{Arc, Mutex};
+
+use http_body_util::{BodyExt as _, Limited};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use plimsoll_proto::locks::IgnorePoison as _;
 
 use super::{HttpUrl, Io, Network, transport};
 
@@ -59,48 +62,41 @@ impl Network {
 }
 
 impl Posting {
-    pub(super) fn into_io(self) -> Io {
-        self.io
-    }
-
     /// Sends the body as `application/json` and waits for the answer. Returns the status and the beginning of
     /// the answer. If it is dropped, the receiver may have taken the request.
     ///
     /// # Errors
     /// [`PostError`], also for an answer that is not 2xx.
     pub async fn json(self, body: String) -> Result<String, PostError> {
-        let unsure = |why: String| PostError { unsent: false, why };
         let url = self.url;
-        let mut request = http::Request::post(url.target().expose());
+        let mut request = http::Request::post(url.origin() + url.target().expose());
         if let Some(login) = url.basic() {
             request = request.header(http::header::AUTHORIZATION, format!("Basic {}", login.expose()));
         }
         let request = request
-            .header(http::header::HOST, url.host())
             .header(http::header::CONTENT_TYPE, "application/json")
             .header(http::header::USER_AGENT, concat!("plimsoll/", env!("CARGO_PKG_VERSION")))
             .header(http::header::CONNECTION, "close")
-            .body(Full::new(Bytes::from(body)))
+            .body(body)
             .map_err(|error| PostError { unsent: true, why: error.to_string() })?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(self.io))
-            .await
-            .map_err(|error| PostError { unsent: true, why: error.to_string() })?;
-        let exchange = async move {
-            let answer = sender.send_request(request).await.map_err(|error| unsure(error.to_string()))?;
-            let status = answer.status();
-            let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-            let text = shown(&url.hide_in(&String::from_utf8_lossy(&body)));
-            let said = format!("{status} {text}").trim_end().to_owned();
-            if status.is_success() { Ok(said) } else { Err(unsure(said)) }
-        };
-        // The connection moves the bytes; it ends with the exchange.
-        tokio::pin!(exchange, connection);
-        tokio::select! {
-            done = &mut exchange => done,
-            _ = &mut connection => exchange.await,
-        }
+        let answer = Client::builder(TokioExecutor::new()).build(opened(self.io)).request(request).await?;
+        let status = answer.status();
+        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        let text = shown(&url.hide_in(&String::from_utf8_lossy(&body)));
+        let said = format!("{status} {text}").trim_end().to_owned();
+        if status.is_success() { Ok(said) } else { Err(PostError { unsent: false, why: said }) }
     }
+}
+
+type Opened = Ready<Result<TokioIo<Io>, &'static str>>;
+
+/// A connector that hands out this connection once.
+pub(super) fn opened(io: Io) -> tower::util::ServiceFn<impl Fn(http::Uri) -> Opened + Clone + Send + Sync> {
+    let io = Arc::new(Mutex::new(Some(TokioIo::new(io))));
+    tower::service_fn(move |_: http::Uri| {
+        ready(io.lock().ignore_poison().take().ok_or("the connection is closed"))
+    })
 }
 
 /// The beginning of an answer on one line.

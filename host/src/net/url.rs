@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use percent_encoding::percent_decode_str;
 use serde::de::Error as _;
 use serde::{Deserialize as _, Deserializer, Serialize, Serializer};
+use url::{Host, Position, Url};
 
 use crate::config::{Address, HIDDEN, Secret};
 
@@ -15,17 +16,13 @@ use crate::config::{Address, HIDDEN, Secret};
 const TOKEN_MIN: usize = 8;
 
 /// A URL `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`. `Display`, `Debug` and `Serialize` show neither login nor path.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct HttpUrl {
-    is_https: bool,
+    url: Url,
     /// `HOST:PORT`.
     authority: String,
-    /// `USER:PASSWORD` with its escapes.
-    login: Option<Secret>,
-    /// With the query; begins with a slash.
-    path: Secret,
     without_login: Secret,
-    /// Path of an API below `path`. It is no secret.
+    /// Path of an API below that of `url`. It is no secret.
     api: &'static str,
 }
 
@@ -34,39 +31,31 @@ impl FromStr for HttpUrl {
 
     /// The error is the end of a sentence that begins with "the URL".
     fn from_str(text: &str) -> Result<Self, &'static str> {
-        let (scheme, rest) = text.split_once("://").unwrap_or_default();
-        let is_https = scheme == "https";
-        if !is_https && scheme != "http" {
-            return Err("does not begin with http:// or https://");
+        let scheme = ["http://", "https://"].into_iter().find(|scheme| text.starts_with(scheme));
+        let scheme = scheme.ok_or("does not begin with http:// or https://")?;
+        let rest = &text[scheme.len()..];
+        let login_end = rest.split(['/', '?']).next().and_then(|server| server.rfind('@'));
+        let written = &rest[login_end.map_or(0, |at| at + 1)..];
+        if !written.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+            return Err("has characters that must be escaped");
         }
-        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let (login, host) =
-            authority.rsplit_once('@').map_or((None, authority), |(login, host)| (Some(login), host));
-        let authority = match host.rsplit_once(':') {
-            // The last colon may belong to an IPv6 address in brackets.
-            Some((_, port)) if !port.ends_with(']') => host.to_owned(),
-            _ => format!("{host}{}", default_port(is_https)),
-        };
-        if let Err(why) = Address::parse_reachable(&authority) {
-            let escape = "has a login with / or ?; write them as %2F and %3F";
-            return Err(if path.contains('@') { escape } else { why });
+        // A password may have these two characters as they are.
+        let url = Url::parse(&text.replace('#', "%23").replace('\\', "%5C")).map_err(|_| {
+            if written.contains('@') {
+                "has a login with / or ?; write them as %2F and %3F"
+            } else {
+                "is not HOST:PORT"
+            }
+        })?;
+        // The library would read 10.0.1 as 10.0.0.1.
+        if matches!(url.host(), Some(Host::Ipv4(ip)) if !written.starts_with(&ip.to_string())) {
+            return Err("has no whole IPv4 address, which is four numbers");
         }
-        if !path.bytes().all(|byte| byte.is_ascii_graphic()) || path.contains('#') {
-            return Err("has a path with characters that must be escaped");
-        }
-        Ok(Self {
-            is_https,
-            authority,
-            login: login.map(Secret::new),
-            path: Secret::new(format!("/{}", path.strip_prefix('/').unwrap_or(path))),
-            without_login: Secret::new(format!("{scheme}://{host}{path}")),
-            api: "",
-        })
+        let authority =
+            format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(0));
+        Address::parse_reachable(&authority)?;
+        Ok(Self { url, authority, without_login: Secret::new(format!("{scheme}{written}")), api: "" })
     }
-}
-
-fn default_port(is_https: bool) -> &'static str {
-    if is_https { ":443" } else { ":80" }
 }
 
 impl HttpUrl {
@@ -92,7 +81,7 @@ impl HttpUrl {
 
     /// True if requests are encrypted.
     pub fn is_https(&self) -> bool {
-        self.is_https
+        self.url.scheme() == "https"
     }
 
     /// `HOST:PORT`.
@@ -100,44 +89,38 @@ impl HttpUrl {
         &self.authority
     }
 
-    /// The URL as it was written, without the login. It stays the same when the password changes.
+    /// The URL as it was written, without the login. It stays the same when the password changes, and
+    /// clusters store it.
     pub fn without_login(&self) -> &Secret {
         &self.without_login
     }
 
-    /// Value of the header `Host`.
-    pub(super) fn host(&self) -> &str {
-        self.authority.strip_suffix(default_port(self.is_https)).unwrap_or(&self.authority)
+    /// Scheme, host and port.
+    pub(super) fn origin(&self) -> String {
+        self.url.origin().ascii_serialization()
     }
 
     /// Path and query of a request.
     pub(super) fn target(&self) -> Secret {
-        if self.api.is_empty() {
-            return self.path.clone();
-        }
-        let whole = self.path.expose();
-        let (path, query) = whole.split_at(whole.find('?').unwrap_or(whole.len()));
-        Secret::new(format!("{}{}{query}", path.trim_end_matches('/'), self.api))
+        let path = if self.api.is_empty() { self.url.path() } else { self.url.path().trim_end_matches('/') };
+        Secret::new(format!("{path}{}{}", self.api, &self.url[Position::AfterPath..]))
     }
 
     /// The login for Basic authentication (RFC 7617).
     pub(super) fn basic(&self) -> Option<Secret> {
-        let login = self.login.as_ref()?.expose();
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let bytes: Vec<u8> =
-            percent_decode_str(user).chain([b':']).chain(percent_decode_str(password)).collect();
-        Some(Secret::new(BASE64_STANDARD.encode(bytes)))
+        let login = format!("{}:{}", self.url.username(), self.url.password().unwrap_or_default());
+        (login != ":")
+            .then(|| Secret::new(BASE64_STANDARD.encode(percent_decode_str(&login).collect::<Vec<_>>())))
     }
 
     /// Removes the secrets of this URL from the answer of a server. Error pages often repeat the request.
     pub(super) fn hide_in(&self, answer: &str) -> String {
-        let path = self.path.expose().trim_start_matches('/');
+        let path = self.url[Position::BeforePath..].trim_start_matches('/');
         let tokens = path.split(['/', '?', '&', '=']).filter(|part| part.len() >= TOKEN_MIN);
         // A login without a password is a token.
-        let password = self.login.iter().map(Secret::expose);
-        let password = password.map(|login| login.split_once(':').map_or(login, |(_, password)| password));
+        let password = self.url.password().unwrap_or(self.url.username());
         let basic = self.basic();
-        let secrets = basic.iter().map(Secret::expose).chain([path]).chain(tokens).chain(password);
+        let secrets = basic.iter().map(Secret::expose).chain([path]).chain(tokens).chain([password]);
         secrets.filter(|secret| !secret.is_empty()).fold(answer.to_owned(), |answer, secret| {
             answer.replace(secret, HIDDEN).replace(&*percent_decode_str(secret).decode_utf8_lossy(), HIDDEN)
         })
@@ -146,15 +129,21 @@ impl HttpUrl {
 
 impl fmt::Display for HttpUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://", if self.is_https { "https" } else { "http" })?;
-        if self.login.is_some() {
+        write!(f, "{}://", self.url.scheme())?;
+        if self.basic().is_some() {
             write!(f, "{HIDDEN}@")?;
         }
-        f.write_str(self.host())?;
-        if self.path.expose() != "/" {
+        f.write_str(&self.url[Position::BeforeHost..Position::AfterPort])?;
+        if &self.url[Position::BeforePath..] != "/" {
             write!(f, "/{HIDDEN}")?;
         }
         Ok(())
+    }
+}
+
+impl fmt::Debug for HttpUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -181,6 +170,7 @@ mod tests {
             ("http://[::1]:9093/4711/y?z=1", "[::1]:9093", "/4711/y?z=1", "http://[::1]:9093/(hidden)"),
             ("https://[::1]", "[::1]:443", "/", "https://[::1]"),
             ("https://me:4711@a.example/x@y", "a.example:443", "/x@y", "https://(hidden)@a.example/(hidden)"),
+            ("http://me:4711#\\ ü@a:1", "a:1", "/", "http://(hidden)@a:1"),
             ("http://me:p@4711@a:1", "a:1", "/", "http://(hidden)@a:1"),
         ] {
             let url = url(text);
@@ -190,6 +180,8 @@ mod tests {
         }
         assert_eq!(url("http://a:1/prefix/?b=c").join("/api").target().expose(), "/prefix/api?b=c");
         assert_eq!(url("http://me:4711@a/x").without_login().expose(), "http://a/x");
+        assert_eq!(url("http://me@A:80").without_login().expose(), "http://A:80");
+        assert_eq!(url("http://a:#\\@a").basic(), Some(Secret::new(BASE64_STANDARD.encode("a:#\\"))));
         // The example of RFC 7617.
         let basic = url("http://Aladdin:open%20sesame@a").basic();
         assert_eq!(basic, Some(Secret::new("QWxhZGRpbjpvcGVuIHNlc2FtZQ==")));
@@ -203,6 +195,8 @@ mod tests {
             ("a:9093", "http://"),
             ("http://me:pass/word@a", "%2F"),
             ("http://0.0.0.0:1", "all addresses"),
+            ("http://10.0.1:1", "four numbers"),
+            ("http://a:1/a#b", "escaped"),
             ("http://a:1/a b", "escaped"),
             ("http://a:1/\r\nHost:b", "escaped"),
             ("", "http://"),

@@ -62,7 +62,10 @@ pub struct Provider {
 /// The end of a sentence that begins with the URL.
 pub fn check_url(text: &str) -> Result<(), String> {
     let url = text.parse::<HttpUrl>().map_err(|why| why.to_string())?;
-    if url.is_https() || Address::parse(url.authority()).is_ok_and(|address| address.is_loopback()) {
+    // In `http://a#@localhost`, a request would go to `a`.
+    let is_local =
+        !text.contains('#') && Address::parse(url.authority()).is_ok_and(|address| address.is_loopback());
+    if url.is_https() || is_local {
         return Ok(());
     }
     Err("must begin with https://, unless it is on this machine".to_owned())
@@ -165,17 +168,9 @@ impl Provider {
 
 /// The URL to which `from` leads. A server elsewhere must not lead to an unencrypted port of this machine.
 fn redirected(from: &str, location: &str) -> Result<String, &'static str> {
-    let (scheme, rest) = from.split_once("://").unwrap_or_default();
-    let server = rest.split(['/', '?']).next().unwrap_or_default();
-    if location.starts_with("//") {
-        Ok(format!("{scheme}:{location}"))
-    } else if location.starts_with('/') {
-        Ok(format!("{scheme}://{server}{location}"))
-    } else if location.starts_with("https://") || (scheme == "http" && location.starts_with("http://")) {
-        Ok(location.to_owned())
-    } else {
-        Err("it redirects to an address that begins neither with https:// nor with /")
-    }
+    let to = url::Url::parse(from).and_then(|from| from.join(location)).ok();
+    let to = to.filter(|to| to.scheme() == "https" || from.starts_with("http://"));
+    to.map(String::from).ok_or("it redirects to an address that does not begin with https://")
 }
 
 fn body_of(url: &str, answer: Response<Bytes>) -> Result<Bytes, ProviderError> {
@@ -203,5 +198,6 @@ mod tests {
         assert_eq!(redirected("https://a:1/b?c", "/d").as_deref(), Ok("https://a:1/d"));
         assert_eq!(redirected("https://a/b", "//c/d").as_deref(), Ok("https://c/d"));
         assert!(redirected("https://a/b", "http://127.0.0.1/d").is_err());
+        assert!(check_url("http://localhost/d").is_ok() && check_url("http://a#@localhost/d").is_err());
     }
 }
