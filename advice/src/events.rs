@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use chrono::{DateTime, SecondsFormat, Utc};
 use plimsoll_client::{ClusterEvent, DroppedEvent, MetadataImage};
+use plimsoll_proto::numbers::saturate;
 use serde::Serialize;
 
 use crate::words::hex;
@@ -182,20 +184,10 @@ impl Event {
     }
 }
 
-/// Milliseconds since 1970 as UTC (days to civil date: Howard Hinnant, "chrono-compatible low-level date
-/// algorithms").
+/// Milliseconds since 1970 as UTC.
 pub fn utc(ms: u64) -> String {
-    let (days, rest) = (ms / 86_400_000, ms % 86_400_000);
-    let z = days + 719_468;
-    let (era, day_of_era) = (z / 146_097, z % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    let (hour, minute, second) = (rest / 3_600_000, rest / 60_000 % 60, rest / 1000 % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", rest % 1000)
+    let time = DateTime::from_timestamp_millis(saturate(ms)).unwrap_or(DateTime::<Utc>::MAX_UTC);
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 #[cfg(test)]

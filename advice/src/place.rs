@@ -72,25 +72,16 @@ fn time(date: NaiveDate, rest: &str) -> Result<i64, String> {
     let wrong = || {
         format!("'{date}{rest}' is not a valid time; write it like {date}T23:00:00Z, {date}T23:00 or {date}")
     };
-    let clock = rest.strip_prefix(['T', 't', ' ']);
-    let (clock, zone) = match clock {
-        None if rest.is_empty() => ("00:00", None),
-        None => return Err(wrong()),
-        Some(clock) => match clock.find(['Z', 'z', '+', '-']) {
-            None => (clock, None),
-            Some(at) => (&clock[..at], Some(&clock[at..])),
-        },
-    };
-    let formats = ["%H:%M:%S%.f", "%H:%M"];
-    let clock = formats.iter().find_map(|format| NaiveTime::parse_from_str(clock, format).ok());
-    let time = NaiveDateTime::new(date, clock.ok_or_else(wrong)?);
+    let clock =
+        if rest.is_empty() { "00:00" } else { rest.strip_prefix(['T', 't', ' ']).ok_or_else(wrong)? };
+    let parsed =
+        ["%H:%M:%S%.f", "%H:%M"].iter().find_map(|format| NaiveTime::parse_and_remainder(clock, format).ok());
+    let (clock, zone) = parsed.ok_or_else(wrong)?;
+    let time = date.and_time(clock);
     match zone {
-        None => local(time, &Local),
-        Some("Z" | "z") => Ok(time.and_utc().timestamp_millis()),
-        Some(zone) => {
-            let zone: FixedOffset = zone.parse().map_err(|_| wrong())?;
-            local(time, &zone)
-        }
+        "" => local(time, &Local),
+        "Z" | "z" => Ok(time.and_utc().timestamp_millis()),
+        zone => local(time, &zone.parse::<FixedOffset>().map_err(|_| wrong())?),
     }
 }
 

@@ -94,11 +94,7 @@ impl TraceContext {
 
 impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("00-")?;
-        self.trace_id.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        f.write_str("-")?;
-        self.parent_id.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        write!(f, "-{:02x}", self.flags)
+        write!(f, "00-{}-{}-{:02x}", hex::encode(self.trace_id), hex::encode(self.parent_id), self.flags)
     }
 }
 
@@ -136,17 +132,9 @@ impl FromStr for TraceContext {
 /// Parses lower-case hexadecimal digits, two for each byte.
 fn digits<const N: usize>(text: &[u8]) -> Result<[u8; N], InvalidTraceContext> {
     let wrong = InvalidTraceContext("it must have only lower-case hexadecimal digits");
-    let digit = |byte: u8| match byte {
-        b'0'..=b'9' => Ok(byte - b'0'),
-        b'a'..=b'f' => Ok(byte - b'a' + 10),
-        _ => Err(wrong),
-    };
     let mut bytes = [0; N];
-    let (pairs, _) = text.as_chunks::<2>();
-    for (byte, [high, low]) in bytes.iter_mut().zip(pairs) {
-        *byte = digit(*high)? << 4 | digit(*low)?;
-    }
-    Ok(bytes)
+    hex::decode_to_slice(text, &mut bytes).map_err(|_| wrong)?;
+    if text.iter().any(u8::is_ascii_uppercase) { Err(wrong) } else { Ok(bytes) }
 }
 
 impl Record {

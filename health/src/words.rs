@@ -82,7 +82,7 @@ pub fn signed_bytes(bytes: i64) -> String {
 }
 
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Tells up to which time a back-up is complete.

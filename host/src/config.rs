@@ -46,64 +46,34 @@ pub enum ConfigError {
     Invalid(String),
 }
 
-const SIZE_UNITS: [(&str, u64); 14] = [
-    ("Ki", 1 << 10),
-    ("Mi", 1 << 20),
-    ("Gi", 1 << 30),
-    ("Ti", 1 << 40),
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("TiB", 1 << 40),
-    ("KB", 1_000),
-    ("kB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("TB", 1_000_000_000_000),
-    ("B", 1),
-];
+/// The libraries know further units, such as `m` for megabytes and `M` for months. People mean different things by those.
+const SIZE_UNITS: [&str; 13] =
+    ["Ki", "Mi", "Gi", "Ti", "KiB", "MiB", "GiB", "TiB", "KB", "kB", "MB", "GB", "TB"];
+const SPAN_UNITS: [&str; 7] = ["us", "ms", "s", "m", "min", "h", "d"];
 
-/// Microseconds of each unit. The whole unit must match, so the order does not matter.
-const SPAN_UNITS: [(&str, u64); 7] = [
-    ("min", 60_000_000),
-    ("us", 1),
-    ("ms", 1_000),
-    ("s", 1_000_000),
-    ("m", 60_000_000),
-    ("h", 3_600_000_000),
-    ("d", 86_400_000_000),
-];
-
-fn scaled(text: &str, units: &[(&str, u64)], bare: Option<u64>) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().ok()?;
-    let unit = unit.trim_start();
-    let factor = if unit.is_empty() {
-        bare?
-    } else {
-        units.iter().find(|(name, _)| *name == unit).map(|(_, f)| *f)?
-    };
-    number.checked_mul(factor)
+fn unit_of(text: &str) -> &str {
+    text.trim().trim_start_matches(|c: char| c.is_ascii_digit()).trim_start()
 }
 
-/// Rounds up, so that a printed size gives the same text again. Three digits could be thousands, so they are refused.
-fn with_fraction(text: &str) -> Option<u64> {
-    let (whole, rest) = text.trim().split_once('.')?;
-    let (fraction, unit) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
-    let (_, factor) = SIZE_UNITS.iter().find(|(name, factor)| *name == unit.trim_start() && *factor > 1)?;
-    let parts = [10, 100].get(fraction.len().checked_sub(1)?)?;
-    let below = (fraction.parse::<u64>().ok()? * factor).div_ceil(*parts);
-    whole.parse::<u64>().ok()?.checked_mul(*factor)?.checked_add(below)
+fn bytes_of(text: &str) -> Option<u64> {
+    let bytes = |text: &str| parse_size::parse_size(text.trim()).ok();
+    let Some((whole, fraction)) = text.trim().split_once('.') else {
+        return bytes(text)
+            .filter(|_| matches!(unit_of(text), "" | "B") || SIZE_UNITS.contains(&unit_of(text)));
+    };
+    // Three digits could be thousands, so they are refused.
+    let (digits, unit) = fraction.split_at(fraction.find(|c: char| !c.is_ascii_digit())?);
+    let parts =
+        [10, 100].get(digits.len().checked_sub(1)?).filter(|_| SIZE_UNITS.contains(&unit.trim_start()))?;
+    // The library would round to the nearest byte. Rounded up, a printed size gives the same text again.
+    bytes(&format!("{}{unit}", whole.parse::<u64>().ok()?))?.checked_add(bytes(fraction)?.div_ceil(*parts))
 }
 
 impl FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        scaled(text, &SIZE_UNITS, Some(1))
-            .or_else(|| with_fraction(text))
+        bytes_of(text)
             .map(Self)
             .ok_or_else(|| format!("'{text}' is not a size; write it like 64MiB, 10GB or 512"))
     }
@@ -113,7 +83,10 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        scaled(text, &SPAN_UNITS, None).map(|micros| Self(Duration::from_micros(micros))).ok_or_else(|| {
+        let time =
+            SPAN_UNITS.contains(&unit_of(text)).then(|| humantime::parse_duration(text).ok()).flatten();
+        // A longer time would overflow when it is added to a clock.
+        time.filter(|time| *time <= Duration::from_micros(u64::MAX)).map(Self).ok_or_else(|| {
             format!("'{text}' is not a length of time; write it like 500ms, 10s, 5min, 1h or 7d")
         })
     }
@@ -167,9 +140,22 @@ mod tests {
         ] {
             assert_eq!(text.parse(), Ok(ByteSize(bytes)), "{text}");
         }
-        for bad in
-            ["", "10XB", "-1", "MiB", "1.5", "1.5B", "1,5GiB", "1.500MB", "1.GiB", "99999999999TiB", "ü"]
-        {
+        for bad in [
+            "",
+            "10XB",
+            "-1",
+            "MiB",
+            "1.5",
+            "1.5B",
+            "1,5GiB",
+            "1.500MB",
+            "1.GiB",
+            "99999999999TiB",
+            "ü",
+            "10m",
+            "1Mb",
+            "1e3",
+        ] {
             assert!(bad.parse::<ByteSize>().is_err(), "{bad}");
         }
         assert_eq!(ByteSize(64 << 20).to_string(), "64MiB");
@@ -191,7 +177,7 @@ mod tests {
         {
             assert_eq!(text.parse(), Ok(Span(Duration::from_millis(ms))), "{text}");
         }
-        for bad in ["", "5", "10 parsecs", "-1s"] {
+        for bad in ["", "5", "10 parsecs", "-1s", "5M", "1.500s", "s", "18446744073709551615s"] {
             assert!(bad.parse::<Span>().is_err(), "{bad}");
         }
         assert_eq!(Span(Duration::from_millis(1500)).to_string(), "1500ms");

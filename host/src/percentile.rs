@@ -1,4 +1,4 @@
-//! Exact percentiles of measured values.
+//! Exact percentiles of measured values. Benchmarks compare fractions and small differences, which a histogram would round away.
 
 /// Returns the smallest value that `percent` of the values do not exceed (the nearest rank). 0 gives the minimum, 50 the
 /// median, 100 the maximum. NaN counts as the largest value. `None` if there are no values.

@@ -50,7 +50,7 @@ macro_rules! id128 {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+                f.write_str(&hex::encode(self.0))
             }
         }
 
@@ -64,16 +64,8 @@ macro_rules! id128 {
             type Err = Invalid;
 
             fn from_str(text: &str) -> Result<Self, Invalid> {
-                let wrong = || Invalid::new(stringify!($name), "is not 32 hexadecimal digits");
-                if text.len() != 32 || !text.is_ascii() {
-                    return Err(wrong());
-                }
-                let mut bytes = [0u8; 16];
-                for (i, byte) in bytes.iter_mut().enumerate() {
-                    let pair = text.get(2 * i..2 * i + 2).ok_or_else(wrong)?;
-                    *byte = u8::from_str_radix(pair, 16).map_err(|_| wrong())?;
-                }
-                Ok(Self(bytes))
+                let bytes = hex::FromHex::from_hex(text);
+                bytes.map(Self).map_err(|_| Invalid::new(stringify!($name), "is not 32 hexadecimal digits"))
             }
         }
     };

@@ -206,11 +206,9 @@ impl GroupBuilder {
         let known: Vec<_> =
             consumers.keys().map(|topic_id| PartitionId { topic_id: *topic_id, index: 0 }).collect();
         calls::fetch(&self.client, &self.group, &known, false).await?;
-        let random: String =
-            self.client.shared.host.random.id16().iter().map(|byte| format!("{byte:02x}")).collect();
         let settings = MemberSettings {
             group: self.group.clone(),
-            member_id: random,
+            member_id: hex::encode(self.client.shared.host.random.id16()),
             topics: self.topics,
             session: self.session,
             idle_max: self.idle_max,

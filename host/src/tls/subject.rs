@@ -45,8 +45,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
         return Some(format!("{keyword}={}", escaped(&text)));
     }
     let encoded = attribute.attr_value().to_der_vec().ok()?;
-    let digits: Vec<String> = encoded.iter().map(|byte| format!("{byte:02x}")).collect();
-    Some(format!("{}=#{}", keyword.unwrap_or(&number), digits.concat()))
+    Some(format!("{}=#{}", keyword.unwrap_or(&number), hex::encode(encoded)))
 }
 
 /// Authorities fill a TeletexString with UTF-8 or with Latin-1.

@@ -97,6 +97,6 @@ fn leader(image: &MetadataImage, advertised: &Advertised, group: &str) -> Option
 
 /// A readable id for a new member.
 pub(crate) fn member_id(broker: &Broker, client: &str) -> String {
-    let random: String = broker.host.random.id16().iter().map(|byte| format!("{byte:02x}")).collect();
+    let random = hex::encode(broker.host.random.id16());
     text(format!("{client}-{random}")).to_string()
 }

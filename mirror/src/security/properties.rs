@@ -1,4 +1,7 @@
 //! Reads the format of Java's properties files. Pure.
+//!
+//! The crates for this format refuse files that Java reads: `java-properties` a comment with `C:\users` and an escaped emoji,
+//! `jprop` the escape `\"`.
 
 use std::collections::BTreeMap;
 
@@ -70,6 +73,11 @@ mod tests {
         let found: Vec<_> =
             parse(text).into_iter().map(|(key, it)| format!("{} {key} {}", it.line, it.value)).collect();
         assert_eq!(found, ["2 a 1", "4 b xy\\", "6 c \u{e4}=", "8 d "]);
+    }
+
+    #[test]
+    fn a_comment_has_no_escapes_and_any_character_may_be_escaped() {
+        assert_eq!(parse("# C:\\users\n\ta=\\\"\\ud83d\\ude00")["a"].value, "\"\u{1f600}");
     }
 
     #[test]

@@ -93,6 +93,8 @@ pub fn with_cluster_default() -> impl Iterator<Item = &'static KafkaSetting> {
 }
 
 /// The milliseconds of a value such as `by_duration:P1DT2H0.5S`.
+///
+/// Clusters store the text, so all releases must accept the same forms. The crates for ISO 8601 accept others.
 pub fn start_age_ms(value: &str) -> Option<u64> {
     let text = value.strip_prefix("by_duration:")?.to_ascii_uppercase();
     let text = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;

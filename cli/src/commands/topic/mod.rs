@@ -222,7 +222,7 @@ fn known_or_dash(figure: Option<impl ToString>) -> String {
 impl From<TopicInfo> for Topic {
     fn from(info: TopicInfo) -> Self {
         let config = info.config.unwrap_or_default();
-        let id: String = info.topic_id.iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = crate::words::hex(&info.topic_id);
         let partitions = info.partitions.into_iter().map(|partition| Partition {
             index: partition.index,
             leader: (partition.leader > 0).then_some(partition.leader),
