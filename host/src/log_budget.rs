@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use plimsoll_proto::locks::IgnorePoison as _;
+use plimsoll_proto::numbers::doubled;
 
 static SUPPRESSED: AtomicU64 = AtomicU64::new(0);
 
@@ -73,7 +74,7 @@ impl LogBudget {
                 SUPPRESSED.fetch_add(1, Ordering::Relaxed);
                 return None;
             }
-            repeats.interval = (repeats.interval * 2).min(LONGEST_INTERVAL);
+            repeats.interval = doubled(repeats.interval, 1, LONGEST_INTERVAL);
             repeats.next_line_at = now + repeats.interval;
             return Some(std::mem::take(&mut repeats.suppressed));
         }

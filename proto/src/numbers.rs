@@ -35,9 +35,22 @@ pub fn millis(time: Duration) -> u64 {
     saturate(time.as_millis())
 }
 
+/// A pause that has doubled `times` times, but at most `max`.
+///
+/// For the pure cores, which the simulation repeats: the crate `backoff` reads a clock. Retries use `host::retry`.
+pub fn doubled(pause: Duration, times: u32, max: Duration) -> Duration {
+    pause.saturating_mul(2_u32.saturating_pow(times)).min(max)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_doubles_up_to_its_limit() {
+        let seconds = |times| doubled(Duration::from_secs(10), times, Duration::from_secs(300)).as_secs();
+        assert_eq!([0, 1, 4, 5, u32::MAX].map(seconds), [10, 20, 160, 300, 300]);
+    }
 
     #[test]
     fn a_value_that_does_not_fit_becomes_the_largest() {

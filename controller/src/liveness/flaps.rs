@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use plimsoll_proto::ids::SpuId;
-use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::numbers::{doubled, saturate};
 use plimsoll_proto::v1;
 
 use super::settings::LivenessSettings;
@@ -87,9 +87,7 @@ impl Flaps {
         let beyond = self.returns(spu, now).saturating_sub(settings.flap_free);
         match beyond.checked_sub(1) {
             None => Duration::ZERO,
-            Some(doublings) => {
-                settings.flap_hold.saturating_mul(1 << doublings.min(16)).min(settings.flap_hold_max)
-            }
+            Some(doublings) => doubled(settings.flap_hold, doublings, settings.flap_hold_max),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{Incarnation, VolumeId};
+use plimsoll_proto::numbers::doubled;
 
 use super::settings::LivenessSettings;
 use crate::cluster::{Spu, VolumeState};
@@ -138,8 +139,7 @@ impl DataPath {
     /// True if the volume has made progress for long enough. The required time grows with the number of
     /// stalls.
     pub(super) fn is_well(&self, now: Duration, settings: &LivenessSettings) -> bool {
-        let doublings = self.stalls.saturating_sub(1).min(16);
-        let hold = settings.stall_hold.saturating_mul(1 << doublings).min(settings.stall_hold_max);
+        let hold = doubled(settings.stall_hold, self.stalls.saturating_sub(1), settings.stall_hold_max);
         !self.stalled && now.saturating_sub(self.moving_since) >= hold
     }
 }

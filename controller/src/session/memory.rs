@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, SpuId};
+use plimsoll_proto::numbers::doubled;
 use plimsoll_proto::v1;
 
 use crate::cluster::ClusterState;
@@ -74,7 +75,7 @@ impl MemoryWatch {
         for (id, _) in state.spus().iter().filter(|(_, spu)| spu.lacks_memory) {
             let mark = self.marks.entry(*id).or_insert(RecentMark { hold: HOLD_FIRST, ended_at: None });
             if mark.ended_at.take().is_some() {
-                mark.hold = mark.hold.saturating_mul(2).min(HOLD_MAX);
+                mark.hold = doubled(mark.hold, 1, HOLD_MAX);
             }
         }
         self.marks.retain(|id, mark| {

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::numbers::doubled;
 
 /// Length of the time window in which changes are counted.
 pub const WINDOW: Duration = Duration::from_secs(600);
@@ -87,7 +88,7 @@ impl ChangeBudget {
         if self.recoveries.len() < RECOVERIES_FREE {
             return allowed;
         }
-        let hold = HOLD_FIRST.saturating_mul(1 << self.held.min(10)).min(HOLD_MAX);
+        let hold = doubled(HOLD_FIRST, self.held, HOLD_MAX);
         allowed.max(now.saturating_add(hold))
     }
 

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
+use plimsoll_proto::numbers::doubled;
 
 use super::Want;
 use super::changes::ChangeBudget;
@@ -477,7 +478,7 @@ fn read_only(cause: Option<LevelCause>) -> State {
 }
 
 fn retry_phase(failures: u32, now: Duration) -> Phase {
-    let pause = CANARY_RETRY_FIRST.saturating_mul(1 << failures.min(8)).min(CANARY_RETRY_MAX);
+    let pause = doubled(CANARY_RETRY_FIRST, failures, CANARY_RETRY_MAX);
     Phase::Retry { after: now.saturating_add(pause), failures: failures.saturating_add(1) }
 }
 

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use plimsoll_proto::ids::Incarnation;
+use plimsoll_proto::numbers::doubled;
 use plimsoll_proto::v1;
 use plimsoll_storage::volume::{OpenReport, RebuildError};
 
@@ -64,7 +65,7 @@ impl Rebuilding {
     }
 
     fn hold_longer(&mut self, now: Duration) {
-        let hold = self.hold.map_or(HOLD_MIN, |hold| (hold * 2).min(HOLD_MAX));
+        let hold = self.hold.map_or(HOLD_MIN, |hold| doubled(hold, 1, HOLD_MAX));
         self.hold = Some(hold);
         self.due_at = Some(now + hold);
     }
