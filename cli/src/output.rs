@@ -12,6 +12,7 @@ use plimsoll_proto::access::changes_direction;
 use serde::Serialize;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use unicode_width::UnicodeWidthStr as _;
 
 use crate::exit::{Code, Failure, Outcome};
 use crate::yaml;
@@ -312,15 +313,17 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 fn columns(header: &[&str], rows: &[Vec<String>]) -> String {
-    let mut widths: Vec<usize> = header.iter().map(|cell| cell.chars().count()).collect();
+    let mut widths: Vec<usize> = header.iter().map(|cell| cell.width()).collect();
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
+            *width = (*width).max(cell.width());
         }
     }
     let line = |cells: &mut dyn Iterator<Item = &str>| {
-        let padded: Vec<String> =
-            cells.zip(&widths).map(|(cell, width)| format!("{cell:<width$}", width = *width)).collect();
+        let padded: Vec<String> = cells
+            .zip(&widths)
+            .map(|(cell, width)| cell.to_owned() + &" ".repeat(width - cell.width()))
+            .collect();
         padded.join("  ").trim_end().to_owned() + "\n"
     };
     let mut text = line(&mut header.iter().copied());
@@ -338,6 +341,12 @@ mod tests {
     fn columns_are_as_wide_as_their_widest_cell() {
         let rows = [vec!["a".to_owned(), "long cell".to_owned()], vec!["wide".to_owned(), "x".to_owned()]];
         assert_eq!(table(&["id", "what"], &rows), "id    what\na     long cell\nwide  x\n");
+    }
+
+    #[test]
+    fn a_wide_character_takes_two_columns_and_an_accent_none() {
+        let rows = ["東京", "e\u{301}"].map(|name| vec![name.to_owned(), "x".to_owned()]);
+        assert_eq!(columns(&["id", "what"], &rows), "id    what\n東京  x\ne\u{301}     x\n");
     }
 
     #[test]

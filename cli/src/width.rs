@@ -2,6 +2,8 @@
 
 use std::io::{self, IsTerminal as _};
 
+use unicode_width::UnicodeWidthStr as _;
+
 /// Smallest width to which text is fitted. On a narrower terminal that would not help.
 const LEAST: usize = 40;
 
@@ -17,7 +19,7 @@ pub(crate) fn columns() -> Option<usize> {
 
 /// Returns whether every line fits. Without a width, every line does.
 pub(crate) fn fits(text: &str, columns: Option<usize>) -> bool {
-    columns.is_none_or(|columns| text.lines().all(|line| line.chars().count() <= columns))
+    columns.is_none_or(|columns| text.lines().all(|line| line.width() <= columns))
 }
 
 /// Breaks long lines at spaces and indents the continuation. A word longer than a line stays whole, because
@@ -26,7 +28,7 @@ pub(crate) fn fitted(text: &str, columns: Option<usize>, indent: usize) -> Strin
     let Some(columns) = columns else { return text.to_owned() };
     let mut fitted = String::new();
     for line in text.split_inclusive('\n') {
-        if line.trim_end_matches('\n').chars().count() <= columns {
+        if line.trim_end_matches('\n').width() <= columns {
             fitted.push_str(line);
             continue;
         }
@@ -34,7 +36,7 @@ pub(crate) fn fitted(text: &str, columns: Option<usize>, indent: usize) -> Strin
         let mut used = lead.len();
         fitted.push_str(&lead);
         for (at, word) in line.split_whitespace().enumerate() {
-            let length = word.chars().count();
+            let length = word.width();
             if at > 0 && used + 1 + length > columns {
                 fitted.push('\n');
                 fitted.push_str(&" ".repeat(indent));
@@ -64,6 +66,7 @@ mod tests {
         assert_eq!(fitted(text, Some(80), 4), text);
         assert_eq!(fitted(text, Some(9), 4), "a  b\n  one two\n    three\n");
         assert_eq!(fitted("averylongword b", Some(5), 2), "averylongword\n  b");
+        assert_eq!(fitted("東京 大阪", Some(8), 0), "東京\n大阪");
         assert!(fits(text, Some(15)) && !fits(text, Some(14)) && fits(text, None));
     }
 }

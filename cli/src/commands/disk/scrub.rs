@@ -13,6 +13,8 @@ use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::numbers::saturate;
 use serde::Serialize;
+use unicode_truncate::UnicodeTruncateStr as _;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::{Chosen, chosen};
 use crate::change::{Change, ChangeArgs};
@@ -295,11 +297,11 @@ fn line(scrubs: &[Scrub], columns: usize) -> String {
         })
         .collect();
     let line = parts.join("; ");
-    if line.chars().count() < columns {
+    if line.width() < columns {
         return line;
     }
     // A line that wraps could not be erased again.
-    line.chars().take(columns.saturating_sub(4)).chain("...".chars()).collect()
+    format!("{}...", line.unicode_truncate(columns.saturating_sub(4)).0)
 }
 
 fn text(volumes: &[Volume]) -> String {
