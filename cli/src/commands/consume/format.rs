@@ -311,10 +311,10 @@ mod tests {
             assert_eq!(written(&parse(format).expect(format), true, &record), on_terminal, "{format}");
         }
         assert_eq!(written(&RecordFormat::Value, false, &record), format!("{evil}\n"));
-        for format in [RecordFormat::Json, RecordFormat::Yaml] {
+        for (format, escaped) in [(RecordFormat::Json, r"\u009b31m"), (RecordFormat::Yaml, r"\x9B31m")] {
             let text = written(&format, true, &record);
             assert!(!text.trim_end().contains(['\u{1b}', '\u{9b}', '\u{85}']), "{text:?}");
-            assert!(text.contains("\\u009b31m"), "{text:?}");
+            assert!(text.contains(escaped), "{text:?}");
         }
         let json: serde_json::Value =
             serde_json::from_str(&written(&RecordFormat::Json, true, &record)).expect("still JSON");
