@@ -280,11 +280,13 @@ fn a_power_loss_does_not_explain_that_synced_records_are_gone() {
 
 /// Node 1 has the only replica.
 fn alone(flush: v1::FlushPolicy) -> Cluster {
+    use plimsoll_proto::settings::flush::{note, stored};
     let mut cluster = Cluster::of(1);
     let Change::CreateTopic(mut created) = topic("t", TOPIC, &[&[1]], 1) else {
         unreachable!("it creates a topic");
     };
-    created.config.get_or_insert_default().flush = flush.into();
+    created.config = created.config.map(|config| stored(v1::TopicConfig { flush: flush.into(), ..config }));
+    note(&mut created.kafka_settings, flush);
     cluster.done(Change::CreateTopic(created));
     cluster
 }
@@ -310,9 +312,11 @@ fn lose_folder(request: &mut v1::RegisterRequest) {
 
 #[test]
 fn a_single_replica_that_comes_back_shorter_gets_an_event_and_no_other_does() {
-    use v1::FlushPolicy::{Ack, Os};
+    use v1::FlushPolicy::{Ack, Os, Unspecified as Auto};
     type Case = (v1::FlushPolicy, u64, &'static [fn(&mut v1::RegisterRequest)], Option<&'static str>);
-    let cases: [Case; 13] = [
+    let cases: [Case; 15] = [
+        (Auto, ENDS, &[lose_power], None),
+        (Auto, ENDS, &[lose_folder], Some("begins empty")),
         (Os, ENDS, &[], None),
         (Os, ENDS, &[lose_power], Some("lost power")),
         (Os, 0, &[lose_power], Some("lost power")),
