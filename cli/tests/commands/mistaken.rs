@@ -93,6 +93,9 @@ fn names_lead_to_topics_and_topics_to_their_sizes() {
     );
     said(&["topic", "describe", "hello", "small"], 0, &["topic hello", "topic small", "2 records in 390"]);
 
+    // Until the new node knows the cluster time, a dry run counts every record as old.
+    let dry_run = ["topic", "alter", "hello", "--retention", "30d", "--dry-run"];
+    cluster.wait(&dry_run, |plan| plan["loss"]["records"] == 0);
     let shorter = ["topic", "alter", "hello", "small", "--retention", "30d"];
     said(&shorter, 0, &["topic hello: retention forever -> 30d; topic small: retention", "of hello none"]);
     let longer = ["retention", "set", "hello", "small", "--for", "60d", "-o", "json"];
