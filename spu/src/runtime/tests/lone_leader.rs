@@ -35,7 +35,8 @@ async fn a_leader_syncs_while_it_is_alone_and_only_then() {
     let synced = cluster.host.clock.timeout(LIMIT, async { while !is_synced().await {} });
     synced.await.expect("the leader syncs the records that only it has now");
     for acks in [Acks::All, Acks::Leader] {
-        let alone = handle.produce(job(1, acks, batch(b"alone"))).await.await.unwrap();
+        // The follower goes on fetching, because the leader may have proposed to take it back.
+        let alone = answer(&cluster, handle.produce(job(1, acks, batch(b"alone"))).await).await;
         assert!(is_synced().await, "{acks:?}");
         assert_eq!(meaning(alone), (AckMeaning::Synced, 1));
     }
