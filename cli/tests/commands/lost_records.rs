@@ -94,7 +94,6 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "files that a person deletes or restores")]
 fn one_machine_tells_of_a_deleted_folder_and_of_an_old_copy() {
     let mut cluster = Cluster::start("shorter");
     assert_eq!(cluster.ask(&["topic", "create", "gone"]).0, 0);

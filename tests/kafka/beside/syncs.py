@@ -1,4 +1,4 @@
-"""The price of the default flush policy on one node, also on a disk with slow syncs. `scripts/bench syncs` starts it."""
+"""The price of the default flush policy on one node, also on a slow disk. `scripts/bench syncs` starts it."""
 
 import argparse
 import os
