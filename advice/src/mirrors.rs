@@ -2,7 +2,6 @@
 
 use plimsoll_client::mirrors::MirrorCalls;
 use plimsoll_client::{AdminError, Client, TopicId};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::mirror::is_mirrored;
 use plimsoll_proto::v1;
 use serde::Serialize;
@@ -63,9 +62,6 @@ pub struct MirrorStatus {
 }
 
 pub async fn status(client: &Client) -> Result<MirrorStatus, AdminError> {
-    if !client.metadata().feature_level.has(Feature::Mirrors) {
-        return Ok(MirrorStatus::default());
-    }
     let listed = MirrorCalls(client).list().await?;
     let mut status = MirrorStatus { topics: topics(client, &listed), ..MirrorStatus::default() };
     for account in listed.notes.into_iter().filter_map(|notes| notes.account) {

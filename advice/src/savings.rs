@@ -2,7 +2,6 @@
 
 use plimsoll_client::{Client, TopicCompression, TopicId, TopicInfo};
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::mirror::is_mirrored;
 use plimsoll_proto::v1::{HeldSpace, SampleCompressionResponse};
@@ -58,9 +57,6 @@ impl Saving {
 /// Samples the topics with the most `holds`. Leaves out those that a node does not sample.
 pub async fn find(client: &Client, volume: &Chosen, holds: &[HeldSpace]) -> Vec<Saving> {
     let image = client.metadata();
-    if !image.feature_level.has(Feature::TopicCompression) {
-        return Vec::new();
-    }
     let can_compress = |(id, topic): &(TopicId, &TopicInfo)| {
         let config = topic.config.unwrap_or_default();
         config.compression() == TopicCompression::Producer

@@ -2,7 +2,7 @@
 
 use plimsoll_proto::access::{Verifier, secret_bytes, split_rules};
 use plimsoll_proto::v1::change_access_request::Change;
-use plimsoll_proto::v1::{self, Enforcement, ErrorDetail, Reason};
+use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
 use crate::admin::Admin;
 use crate::error::AdminError;
@@ -77,11 +77,11 @@ impl Admin {
     /// As [`Admin::add_permission`], for any rule.
     ///
     /// # Errors
-    /// Also `FEATURE_DISABLED`: the rule needs feature level 12.
+    /// As that call.
     pub async fn add_acl(&self, acl: v1::Acl) -> Result<v1::ChangeAccessResponse, AdminError> {
         match split_rules([&acl]).0.pop() {
             Some(plain) => self.add_permission(plain).await,
-            None => understood(self.change_access(&mut false, Some(Change::AddAcl(acl))).await?),
+            None => self.change_access(&mut false, Some(Change::AddAcl(acl))).await,
         }
     }
 
@@ -92,7 +92,7 @@ impl Admin {
     pub async fn remove_acl(&self, acl: v1::Acl) -> Result<v1::ChangeAccessResponse, AdminError> {
         match split_rules([&acl]).0.pop() {
             Some(plain) => self.remove_permission(plain).await,
-            None => understood(self.take_away(Change::RemoveAcl(acl)).await?),
+            None => self.take_away(Change::RemoveAcl(acl)).await,
         }
     }
 
@@ -100,7 +100,6 @@ impl Admin {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`: a setting is wrong, or would lock the caller out. `EXPECTATION_FAILED`: somebody has changed them.
-    /// `FEATURE_DISABLED`: the feature level is below 12.
     pub async fn set_logins(
         &self,
         expected: v1::LoginSettings,
@@ -109,7 +108,7 @@ impl Admin {
     ) -> Result<v1::ChangeAccessResponse, AdminError> {
         let change =
             v1::LoginsChange { expected: Some(expected), wanted: Some(wanted), dry_run, tries_keys: false };
-        understood(self.change_access(&mut false, Some(Change::SetLogins(change))).await?)
+        self.change_access(&mut false, Some(Change::SetLogins(change))).await
     }
 
     /// As [`Admin::set_logins`], but first the controller fetches the keys of each issuer that gets them in a new way.
@@ -124,16 +123,16 @@ impl Admin {
     ) -> Result<v1::ChangeAccessResponse, AdminError> {
         let change =
             v1::LoginsChange { expected: Some(expected), wanted: Some(wanted), dry_run, tries_keys: true };
-        understood(self.change_access(&mut false, Some(Change::SetLogins(change))).await?)
+        self.change_access(&mut false, Some(Change::SetLogins(change))).await
     }
 
     /// Begins the audit mode: servers serve every client that they let in, and note the requests that no permission allows.
     /// Until [`Admin::enforce_permissions`], permissions protect nothing.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: this connection or a server does not use TLS. `FEATURE_DISABLED`: the feature level is below 3.
+    /// `INVALID_ARGUMENT`: this connection or a server does not use TLS.
     pub async fn audit_permissions(&self) -> Result<v1::ChangeAccessResponse, AdminError> {
-        self.change_mode(Change::SetAudit(true)).await
+        self.change_access(&mut false, Some(Change::SetAudit(true))).await
     }
 
     /// Begins the audit mode if the cluster has neither users nor permissions. Otherwise changes nothing.
@@ -141,7 +140,7 @@ impl Admin {
     /// # Errors
     /// As [`Admin::audit_permissions`].
     pub async fn prepare_permissions(&self) -> Result<v1::ChangeAccessResponse, AdminError> {
-        self.clone().may_open_cluster(true).change_mode(Change::AuditIfOff(true)).await
+        self.clone().may_open_cluster(true).change_access(&mut false, Some(Change::AuditIfOff(true))).await
     }
 
     /// Ends the audit mode: servers refuse everything that no permission allows.
@@ -149,7 +148,7 @@ impl Admin {
     /// # Errors
     /// `INVALID_ARGUMENT`: the caller is no administrator yet, or a server does not use TLS.
     pub async fn enforce_permissions(&self) -> Result<v1::ChangeAccessResponse, AdminError> {
-        self.change_mode(Change::SetAudit(false)).await
+        self.change_access(&mut false, Some(Change::SetAudit(false))).await
     }
 
     /// Returns the requests to one controller that no permission allows. Storage nodes have lists of their own:
@@ -170,19 +169,6 @@ impl Admin {
             |mut admin| async move { admin.own_permissions(v1::OwnPermissionsRequest {}).await },
         )
         .await
-    }
-
-    async fn change_mode(&self, change: Change) -> Result<v1::ChangeAccessResponse, AdminError> {
-        let answer = self.change_access(&mut false, Some(change)).await?;
-        // An older controller takes the request for one that only lists.
-        if answer.enforcement() == Enforcement::Unspecified {
-            let why = "the leading controller is older and has no audit mode; upgrade it";
-            return Err(AdminError::Refused(Refusal::new(ErrorDetail::not_written(
-                Reason::UnsupportedProtocol,
-                why,
-            ))));
-        }
-        Ok(answer)
     }
 
     /// A change that is refused if it was made before.
@@ -209,13 +195,4 @@ impl Admin {
         })
         .await
     }
-}
-
-/// An older controller takes a change that it does not know for a request to list.
-fn understood(answer: v1::ChangeAccessResponse) -> Result<v1::ChangeAccessResponse, AdminError> {
-    if answer.logins.is_some() {
-        return Ok(answer);
-    }
-    let why = "the leading controller is older and does not know this change; upgrade it";
-    Err(AdminError::Refused(Refusal::new(ErrorDetail::not_written(Reason::UnsupportedProtocol, why))))
 }

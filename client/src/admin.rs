@@ -113,14 +113,12 @@ impl Admin {
     ///
     /// # Errors
     /// `TOPIC_EXISTS`, `INVALID_TOPIC`, `INVALID_ARGUMENT`: correct the request. `NO_PLACEMENT`: too few
-    /// storage nodes, or none with room. `CONTROLLER_DISK`, `NO_QUORUM`: retry later. `FEATURE_DISABLED`: see
-    /// [`Admin::check_topic_config`].
+    /// storage nodes, or none with room. `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
     pub async fn create_topic(
         &self,
         name: impl Into<String>,
         config: v1::TopicConfig,
     ) -> Result<TopicId, AdminError> {
-        self.check_topic_config(&config).await?;
         let request =
             v1::CreateTopicRequest { name: name.into(), config: Some(config), ..Default::default() };
         self.create(request).await
@@ -239,7 +237,7 @@ impl Admin {
     /// changed something by itself, such as a leader.
     ///
     /// # Errors
-    /// [`AdminError`]; nothing was changed. Controllers of version 0.2 or earlier do not have this call.
+    /// [`AdminError`]; nothing was changed.
     pub async fn await_nodes(&self) -> Result<Vec<SpuId>, AdminError> {
         let ask = |mut admin: AdminService| async move { admin.await_nodes(v1::AwaitNodesRequest {}).await };
         Ok(self.call(&mut false, ask).await?.spus_behind.into_iter().map(SpuId).collect())

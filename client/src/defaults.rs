@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1;
 
 use crate::admin::Admin;
 use crate::error::AdminError;
-use crate::refusal::Refusal;
 use crate::services::AdminService;
 
 impl Admin {
@@ -16,10 +14,6 @@ impl Admin {
     /// # Errors
     /// [`AdminError`]; nothing was changed.
     pub async fn topic_defaults(&self) -> Result<BTreeMap<String, u64>, AdminError> {
-        // Controllers of an earlier version do not know the call.
-        if !self.client.metadata().feature_level.has(Feature::ClusterSettings) {
-            return Ok(BTreeMap::new());
-        }
         let request = v1::DescribeTopicDefaultsRequest {};
         Ok(self
             .call(&mut false, move |mut admin| async move { admin.describe_topic_defaults(request).await })
@@ -31,8 +25,7 @@ impl Admin {
     /// change. With `dry_run` the call only checks the changes. It is safe to repeat.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: no topic could have these settings. `FEATURE_DISABLED`: upgrade every server, then call
-    /// [`Admin::raise_feature_level`].
+    /// `INVALID_ARGUMENT`: no topic could have these settings.
     pub async fn change_topic_defaults(
         &self,
         changes: &[(&str, Option<u64>)],
@@ -53,10 +46,6 @@ impl Admin {
     /// # Errors
     /// [`AdminError`]; nothing was changed.
     pub async fn group_defaults(&self) -> Result<BTreeMap<String, String>, AdminError> {
-        // Controllers of an earlier version do not know the call.
-        if !self.client.metadata().feature_level.has(Feature::GroupDefaults) {
-            return Ok(BTreeMap::new());
-        }
         let request = v1::DescribeGroupDefaultsRequest {};
         let ask = move |mut admin: AdminService| async move { admin.describe_group_defaults(request).await };
         Ok(self.call(&mut false, ask).await?.values)
@@ -66,15 +55,12 @@ impl Admin {
     /// They act at once on each group without a value of its own. With `dry_run` the call only checks the changes.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` names the valid values. `FEATURE_DISABLED` below feature level 15.
+    /// `INVALID_ARGUMENT` names the valid values.
     pub async fn change_group_defaults(
         &self,
         changes: &[(&str, Option<&str>)],
         dry_run: bool,
     ) -> Result<(), AdminError> {
-        // Controllers of an earlier version would ignore the changes.
-        let level = self.client.metadata().feature_level;
-        level.require(Feature::GroupDefaults).map_err(|detail| AdminError::Refused(Refusal::new(*detail)))?;
         let change = |(name, value): &(&str, Option<&str>)| v1::GroupDefaultChange {
             name: (*name).to_owned(),
             value: value.map(str::to_owned),

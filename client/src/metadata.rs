@@ -238,12 +238,7 @@ impl Follower {
             if **published == *image {
                 return false;
             }
-            let mut image = image.clone();
-            if image.controllers.is_empty() {
-                // An older controller does not send this list.
-                image.controllers.clone_from(&published.controllers);
-            }
-            *published = Arc::new(image);
+            *published = Arc::new(image.clone());
             true
         });
     }

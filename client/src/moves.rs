@@ -51,7 +51,7 @@ impl Moves {
     /// they were paused before.
     ///
     /// # Errors
-    /// `FEATURE_DISABLED` below feature level 9.
+    /// [`AdminError`].
     pub async fn pause(&self, is_paused: bool) -> Result<bool, AdminError> {
         let request = v1::PauseMovesRequest { is_paused };
         let answer = self
@@ -66,7 +66,6 @@ impl Moves {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`: the node lacks the volume or a replica. `NO_PLACEMENT`: the volume has no room.
-    /// `FEATURE_DISABLED` below feature level 9.
     pub async fn relocate(
         &self,
         topic: impl Into<String>,

@@ -164,17 +164,13 @@ impl Node {
         Ok(answer.samples)
     }
 
-    /// Traffic or lag over time, for the console. `None` if the node is too old to keep it.
+    /// Traffic or lag over time, for the console.
     #[doc(hidden)]
     pub async fn timeline(
         &self,
         request: v1::ListTimelineRequest,
-    ) -> Result<Option<v1::ListTimelineResponse>, NodeError> {
-        self.ask(async |mut volumes| match volumes.list_timeline(request.clone()).await {
-            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Response::new(None)),
-            answer => answer.map(|answer| answer.map(Some)),
-        })
-        .await
+    ) -> Result<v1::ListTimelineResponse, NodeError> {
+        self.ask(async |mut volumes| volumes.list_timeline(request.clone()).await).await
     }
 
     /// Aborts the transaction that is open at `first_offset` of a partition that this node leads, and only there. Use it for a

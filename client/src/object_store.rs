@@ -13,8 +13,7 @@ impl Admin {
     /// `None` changes nothing. With `dry_run` the call only checks the values. It is safe to repeat.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: the cluster has no object store, or the interval is not 5 seconds to 7 days. `FEATURE_DISABLED`:
-    /// upgrade every server, then call [`Admin::raise_feature_level`].
+    /// `INVALID_ARGUMENT`: the cluster has no object store, or the interval is not 5 seconds to 7 days.
     pub async fn configure_object_store(
         &self,
         spills: Option<bool>,

@@ -13,10 +13,7 @@ impl Admin {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC`, `INVALID_ARGUMENT`: correct the request. `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
-    /// `FEATURE_DISABLED`: see [`Admin::check_topic_config`].
     pub async fn alter_topic(&self, request: v1::AlterTopicRequest) -> Result<v1::TopicConfig, AdminError> {
-        self.check_topic_config(&plimsoll_proto::topic::with_request(&v1::TopicConfig::default(), &request))
-            .await?;
         let altered = self
             .call(&mut false, move |mut admin| {
                 let request = request.clone();
@@ -62,7 +59,7 @@ impl Admin {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC`, `INVALID_ARGUMENT` (`total` is less than the current number, or too large): correct the request.
-    /// `NO_PLACEMENT`: the cluster has too few storage nodes. `FEATURE_DISABLED`: raise the feature level.
+    /// `NO_PLACEMENT`: the cluster has too few storage nodes.
     /// `EXPECTATION_FAILED` (a partition is being moved), `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
     pub async fn add_replicas(
         &self,

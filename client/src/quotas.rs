@@ -21,8 +21,7 @@ impl Admin {
     /// limits is deleted. With `dry_run` the call only checks the changes. It is safe to repeat.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: a name is missing or not allowed, or there are too many quotas. `FEATURE_DISABLED`: upgrade every
-    /// server, then call [`Admin::raise_feature_level`].
+    /// `INVALID_ARGUMENT`: a name is missing or not allowed, or there are too many quotas.
     pub async fn change_quotas(&self, changes: Vec<v1::Quota>, dry_run: bool) -> Result<(), AdminError> {
         self.call(&mut false, move |mut admin| {
             let request = v1::ChangeQuotasRequest { changes: changes.clone(), dry_run };

@@ -32,7 +32,7 @@ pub enum TrimTo {
     Offset(Offset),
     /// Those before the first record that has this time or a later one, in milliseconds since 1970.
     Time(i64),
-    /// Those that all groups have read. None if no group reads the topic. Needs feature level 15.
+    /// Those that all groups have read. None if no group reads the topic.
     Read,
     /// All that are committed.
     All,
@@ -123,7 +123,7 @@ impl Admin {
     /// too. Empty if no group reads the topic.
     ///
     /// # Errors
-    /// `FEATURE_DISABLED` below feature level 15. [`AdminError::TimedOut`] if a coordinator of groups does not answer.
+    /// [`AdminError::TimedOut`] if a coordinator of groups does not answer.
     pub async fn read_offsets(&self, topic_id: TopicId) -> Result<Vec<u64>, AdminError> {
         let request = v1::ListReadOffsetsRequest { topic_id: topic_id.to_bytes() };
         let image = self.client.metadata();

@@ -14,7 +14,7 @@ impl Admin {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`: the volume does not exist. `EXPECTATION_FAILED`: the node has no other volume for replicas;
-    /// [drain the node](Admin::set_spu_duty) instead. `FEATURE_DISABLED` below feature level 15.
+    /// [drain the node](Admin::set_spu_duty) instead.
     pub async fn drain_volume(
         &self,
         spu: SpuId,
@@ -29,7 +29,7 @@ impl Admin {
     /// call changes nothing.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: the volume does not exist. `FEATURE_DISABLED` below feature level 15.
+    /// `INVALID_ARGUMENT`: the volume does not exist.
     pub async fn cancel_volume_drain(
         &self,
         spu: SpuId,

@@ -41,7 +41,6 @@ impl Period {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lack {
     NoAnswer,
-    OldVersion,
     /// The node has started later than others.
     ShortPast,
     /// The node has more topics or groups than it keeps figures for.
@@ -87,7 +86,7 @@ impl Timeline {
                     return (*spu, Err(Lack::NoAnswer));
                 }
                 match clock.timeout(ANSWER_MAX, Box::pin(node.timeline(request))).await {
-                    Ok(Ok(answer)) => (*spu, answer.ok_or(Lack::OldVersion)),
+                    Ok(Ok(answer)) => (*spu, Ok(answer)),
                     Ok(Err(_)) | Err(_) => (*spu, Err(Lack::NoAnswer)),
                 }
             });
@@ -166,13 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn lags_add_their_records_and_an_older_node_leaves_them_incomplete() {
+    fn lags_add_their_records_and_a_silent_node_leaves_them_incomplete() {
         let lag = |unread_records, lag_ms| {
             Ok(ListTimelineResponse { lags: vec![LagPoint { unread_records, lag_ms }], ..Default::default() })
         };
-        let answers = [(SpuId(1), lag(5, 900)), (SpuId(2), lag(7, 100)), (SpuId(3), Err(Lack::OldVersion))];
+        let answers = [(SpuId(1), lag(5, 900)), (SpuId(2), lag(7, 100)), (SpuId(3), Err(Lack::NoAnswer))];
         let timeline = Timeline::sum(&answers);
         assert_eq!(timeline.steps, [Step { figures: [12, 900], is_complete: false }]);
-        assert_eq!(timeline.lacks, BTreeMap::from([(Lack::OldVersion, vec![SpuId(3)])]));
+        assert_eq!(timeline.lacks, BTreeMap::from([(Lack::NoAnswer, vec![SpuId(3)])]));
     }
 }

@@ -284,7 +284,7 @@ codes! {
     OffsetsFewCopies "OFFSETS_FEW_COPIES" Degraded
         cause "The internal topic with the offsets of consumer groups has fewer replicas than the cluster's default: one for each storage node, at most 3."
         effect "The loss of fewer nodes than usual stops consumer groups, or loses their offsets."
-        remedy "Add replicas. Groups keep working meanwhile. An upgraded cluster needs `plimsoll cluster finalize` first."
+        remedy "Add replicas. Groups keep working meanwhile."
         next "plimsoll topic add-replicas __offsets"
         alert ticket(600, Per::Cluster, Source::State);
     TopicFewCopies "TOPIC_FEW_COPIES" Note
@@ -294,7 +294,7 @@ codes! {
         next "plimsoll topic add-replicas TOPIC --dry-run"
         alert Alert::None;
     CompactionNotStarted "COMPACTION_NOT_STARTED" Note
-        cause "A topic got a policy that compacts before feature level 4, or has only needs_keys. Its settings for cleaning may have been dropped."
+        cause "A topic got a policy that compacts from a version that could not clean, or has only needs_keys. Its settings for cleaning may have been dropped."
         effect "It keeps every record and grows."
         remedy "Set the lags that its readers need, and then the policy again."
         next "plimsoll topic alter TOPIC --cleanup-policy POLICY --dry-run"
@@ -401,7 +401,7 @@ codes! {
     OffsetsNearFull "OFFSETS_NEARFULL" Degraded
         cause "The offsets of consumer groups take 80 % or more of the room that they can get on a volume."
         effect "At 100 %, the first offset of a new group or partition is refused with OFFSETS_FULL. Offsets that were committed before can still be updated."
-        remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
+        remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
         next "plimsoll group list"
         follows [SpuOffline, VolumeFailed, VolumeStalled, DiskFull]
         alert ticket(60, Per::Volume, Source::Subject);

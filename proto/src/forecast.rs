@@ -1,4 +1,4 @@
-//! Reads the forecast of a volume. For an older node, which makes none, it extends the present fill rate.
+//! Reads the forecast of a volume.
 
 use std::time::Duration;
 
@@ -47,10 +47,7 @@ pub struct Next {
 
 /// Time until the first refusal, of the topics that fill the volume or of all. `None` if it does not fill, or if that is not known yet.
 pub fn full_in_ms(facts: &VolumeFacts) -> Option<u64> {
-    match facts.forecast {
-        Some(forecast) => forecast.stop_in_ms.or(forecast.read_only_in_ms),
-        None => Some(facts.time_to_full_ms).filter(|ms| *ms > 0),
-    }
+    facts.forecast.and_then(|forecast| forecast.stop_in_ms.or(forecast.read_only_in_ms))
 }
 
 /// Returns the steps that happen now, and those that will follow, in order. Empty if the
@@ -59,25 +56,21 @@ pub fn upcoming(facts: &VolumeFacts) -> Vec<Next> {
     if facts.unknown || facts.missing || facts.level() == DiskLevel::Failed || facts.capacity_bytes == 0 {
         return Vec::new();
     }
-    let reaches = |level: DiskLevel, mark: u64, forecast_ms: Option<u64>| {
+    let reaches = |level: DiskLevel, forecast_ms: Option<u64>| {
         if facts.level() >= level {
             return Some(Duration::ZERO);
         }
-        if facts.forecast.is_some() {
-            return forecast_ms.map(Duration::from_millis);
-        }
-        let rate = u64::try_from(facts.fill_bytes_per_s).ok().filter(|rate| *rate > 0)?;
-        Some(Duration::from_secs(facts.free_bytes.saturating_sub(mark) / rate))
+        forecast_ms.map(Duration::from_millis)
     };
     let forecast = facts.forecast.unwrap_or_default();
-    let short = reaches(DiskLevel::Reclaim, facts.reclaim_enter_bytes, forecast.reclaim_in_ms);
+    let short = reaches(DiskLevel::Reclaim, forecast.reclaim_in_ms);
     let short_for =
         Duration::from_millis(if facts.level() >= DiskLevel::Reclaim { facts.since_ms } else { 0 });
     let steps = [
         (Step::Reclaim, short),
-        (Step::Throttle, reaches(DiskLevel::Throttle, facts.throttle_enter_bytes, forecast.throttle_in_ms)),
+        (Step::Throttle, reaches(DiskLevel::Throttle, forecast.throttle_in_ms)),
         (Step::Move, short.map(|within| within.saturating_add(MOVE_AFTER).saturating_sub(short_for))),
-        (Step::Refuse, reaches(DiskLevel::ReadOnly, facts.read_only_enter_bytes, full_in_ms(facts))),
+        (Step::Refuse, reaches(DiskLevel::ReadOnly, full_in_ms(facts))),
     ];
     let steps = steps.into_iter().filter_map(|(step, within)| Some(Next { step, within: within? }));
     let mut steps: Vec<Next> = steps.filter(|next| next.within <= HORIZON).collect();
@@ -95,21 +88,25 @@ mod tests {
 
     #[test]
     fn each_step_has_its_time() {
+        let forecast = |reclaim_in_ms, throttle_in_ms, read_only_in_ms| {
+            Some(crate::v1::VolumeForecast {
+                reclaim_in_ms,
+                throttle_in_ms,
+                read_only_in_ms,
+                ..Default::default()
+            })
+        };
         let filling = VolumeFacts {
             level: DiskLevel::Normal.into(),
             capacity_bytes: 10_000,
-            free_bytes: 2_000,
-            fill_bytes_per_s: 10,
-            reclaim_enter_bytes: 1_500,
-            throttle_enter_bytes: 1_000,
-            read_only_enter_bytes: 500,
+            forecast: forecast(Some(50_000), Some(100_000), Some(150_000)),
             ..VolumeFacts::default()
         };
         let all = [("reclaim", 50), ("throttle", 100), ("move", 110), ("refuse", 150)];
         assert_eq!(told(&filling), all);
         let throttled = VolumeFacts {
             level: DiskLevel::Throttle.into(),
-            free_bytes: 900,
+            forecast: forecast(None, None, Some(40_000)),
             since_ms: 20_000,
             ..filling.clone()
         };
@@ -120,10 +117,10 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(told(&VolumeFacts { forecast: Some(forecast), ..filling.clone() }), [("refuse", 7)]);
-        let full = VolumeFacts { level: DiskLevel::ReadOnly.into(), fill_bytes_per_s: 0, ..throttled };
+        let full = VolumeFacts { level: DiskLevel::ReadOnly.into(), ..throttled };
         assert_eq!(told(&full).last(), Some(&("move", 40)));
         for quiet in [
-            VolumeFacts { fill_bytes_per_s: -5, ..filling.clone() },
+            VolumeFacts { forecast: None, ..filling.clone() },
             VolumeFacts { forecast: Some(crate::v1::VolumeForecast::default()), ..filling.clone() },
             VolumeFacts { unknown: true, ..filling.clone() },
             VolumeFacts { level: DiskLevel::Failed.into(), ..filling },

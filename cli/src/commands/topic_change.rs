@@ -2,13 +2,11 @@
 
 use clap::Args;
 use plimsoll_advice::alter::{Alteration, Altered};
-use plimsoll_client::TopicConfig;
 use plimsoll_host::Host;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::table::{
     MIN_RETENTION, ON_PRESSURE, RETENTION, RETENTION_BYTES, RETENTION_TOPIC_BYTES,
 };
-use plimsoll_proto::topic::with_request;
 use plimsoll_proto::v1::AlterTopicRequest;
 use serde::Serialize;
 
@@ -119,8 +117,6 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
         return Err(Failure::new(Code::Usage, why));
     }
     let client = args.connect.connect(host).await?;
-    let admin = client.admin();
-    admin.check_topic_config(&with_request(&TopicConfig::default(), &request)).await?;
     // If one of several topics does not exist, alter none. Also count the records that will be deleted while
     // they still exist.
     let mut planned = Vec::new();
@@ -190,6 +186,9 @@ pub(crate) async fn add_partitions(args: AddPartitionsArgs, host: &Host) -> Outc
 mod tests {
     use plimsoll_advice::alter::undo;
     use plimsoll_client::OnPressure;
+
+    use plimsoll_client::TopicConfig;
+    use plimsoll_proto::topic::with_request;
 
     use super::*;
     use crate::words::pressure_name;

@@ -257,8 +257,8 @@ fn the_plan_of_a_disk_foretells_what_compression_saves() {
 }
 
 #[test]
-fn a_compression_type_from_before_the_upgrade_acts_after_it() {
-    let cluster = Cluster::start_with("compression-upgrade", &["--feature-level", "14"]);
+fn a_compression_type_that_only_the_kafka_settings_have_acts() {
+    let cluster = Cluster::start("compression-given");
     block_on(async {
         let channel = Host::real().network.channel(&cluster.controller, &ChannelOptions::default()).unwrap();
         let request = v1::CreateTopicRequest {
@@ -269,12 +269,5 @@ fn a_compression_type_from_before_the_upgrade_acts_after_it() {
         };
         AdminClient::new(channel).create_topic(request).await.unwrap();
     });
-    for setting in ["--compression=zstd", "--at-limit=keep-unread", "--protection=on"] {
-        let (code, _, err) = cluster.ask(&["topic", "alter", "t", setting]);
-        assert!(code == 1 && err.contains("FEATURE_DISABLED"), "{setting}: {err}");
-    }
-    let compression = || cluster.json(&["topic", "describe", "t"])["topic"]["compression"].clone();
-    assert_eq!(compression(), "producer");
-    assert_eq!(cluster.ask(&["cluster", "finalize"]).0, 0);
-    assert_eq!(compression(), "lz4");
+    assert_eq!(cluster.json(&["topic", "describe", "t"])["topic"]["compression"], "lz4");
 }

@@ -4,8 +4,6 @@
 
 use plimsoll_client::{Client, Record};
 use plimsoll_host::process::{Role, ServerPlan, Servers};
-use plimsoll_host::{ChannelOptions, Host};
-use plimsoll_proto::v1::{self, admin_client::AdminClient};
 use serde_json::{Value, json};
 
 use crate::process::{Folder, WAIT_MAX, block_on, plimsoll};
@@ -20,11 +18,10 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(name: &str, feature_level: &str, spus: u32) -> Self {
+    fn start(name: &str, spus: u32) -> Self {
         let folder = Folder::new(name);
         let spu = ServerPlan::with(["--byte-limit", "64MiB", "--retention-check-interval", "1s"]);
-        let servers =
-            folder.cluster(vec![ServerPlan::with(["--feature-level", feature_level])], spu.times(spus));
+        let servers = folder.cluster(vec![ServerPlan::default()], spu.times(spus));
         let controller = servers.places(Role::Controller)[0].address.clone();
         Self { _servers: servers, _folder: folder, controller }
     }
@@ -75,7 +72,7 @@ impl Cluster {
 
 #[test]
 fn partitions_on_several_nodes_share_the_limit_of_their_topic() {
-    let cluster = Cluster::start("topic-limit", "2", 3);
+    let cluster = Cluster::start("topic-limit", 3);
     cluster.json("topic create t --partitions 3 --replicas 1 --retention-topic-bytes 6MiB --segment-bytes 256KiB --batch-bytes-max 64KiB");
     cluster.write(0, 12 * MIB);
     cluster.until_sizes(&[6 * MIB, 0, 0]);
@@ -95,52 +92,8 @@ fn partitions_on_several_nodes_share_the_limit_of_their_topic() {
 }
 
 #[test]
-fn the_limit_of_a_topic_waits_for_its_feature_level() {
-    let cluster = Cluster::start("topic-limit-level", "1", 1);
-    cluster.json("topic create old");
-    cluster.json("topic alter old --retention-topic-bytes forever");
-    let lines =
-        ["topic create new --retention-topic-bytes 1MiB", "topic alter old --retention-topic-bytes 1MiB"];
-    for line in lines.iter().flat_map(|line| [(*line).to_owned(), format!("{line} --dry-run")]) {
-        let (code, _, err) = cluster.ask(&line);
-        assert!(
-            code == 1 && err.contains("FEATURE_DISABLED") && err.contains("plimsoll cluster finalize"),
-            "{line}: {code} {err}"
-        );
-    }
-    // The controllers refuse it themselves, for clients that do not check.
-    block_on(async {
-        let mut admin = AdminClient::new(
-            Host::real().network.channel(&cluster.controller, &ChannelOptions::default()).unwrap(),
-        );
-        let config = Some(v1::TopicConfig { retention_topic_bytes: MIB, ..Default::default() });
-        let created = admin
-            .create_topic(v1::CreateTopicRequest { name: "new".to_owned(), config, ..Default::default() })
-            .await;
-        let change = v1::AlterTopicRequest {
-            name: "old".to_owned(),
-            retention_topic_bytes: Some(MIB),
-            ..Default::default()
-        };
-        for status in [created.unwrap_err(), admin.alter_topic(change).await.unwrap_err()] {
-            assert_eq!(v1::ErrorDetail::from_status(&status).unwrap().reason(), v1::Reason::FeatureDisabled);
-        }
-    });
-    cluster.json("cluster finalize");
-    for line in lines {
-        cluster.json(line);
-    }
-    for name in ["new", "old"] {
-        assert_eq!(
-            cluster.json(&format!("topic describe {name}")).0["topic"]["retention_topic_bytes"],
-            json!(MIB)
-        );
-    }
-}
-
-#[test]
 fn limits_that_do_not_fit_and_topics_without_one_are_named() {
-    let cluster = Cluster::start("topic-limit-sums", "2", 1);
+    let cluster = Cluster::start("topic-limit-sums", 1);
     let warns = |line: &str| cluster.json(line).1;
     let doctor = |name: &str| {
         let report: Value = serde_json::from_str(&cluster.ask("doctor -o json").1).unwrap();

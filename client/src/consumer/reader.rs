@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
-use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{
@@ -27,8 +26,8 @@ use crate::error::{ConsumeError, LastCause};
 use crate::metadata::why_at;
 use crate::refusal::Refusal;
 
-/// The highest feature level whose batches the decoder reads.
-const FORMAT_LEVEL: FeatureLevel = Feature::Transactions.level();
+/// Servers of version 0.3 send cleaned batches only to a client that names a format of 4 or more.
+const FORMAT_LEVEL: u32 = 5;
 /// After this long without a message, the stream is opened again. Servers send heartbeats more often.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Number of damaged batches in a row after which the consumer ends.
@@ -211,7 +210,7 @@ impl Reader {
             credit_bytes,
             any_replica: self.source.settings.replica.is_some(),
             client_id: self.source.client.shared.client_id.clone(),
-            format_level: FORMAT_LEVEL.to_wire(),
+            format_level: FORMAT_LEVEL,
             read_committed: self.source.settings.read_committed,
         };
         FetchRequest { request: Some(fetch_request::Request::Open(open)) }

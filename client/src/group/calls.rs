@@ -309,41 +309,23 @@ pub(super) async fn fetch(
         group: group.to_owned(),
         partitions: topics.into_iter().map(topic).collect(),
     };
-    let stable = if stable { Box::pin(fetch_stable(client, request.clone())).await? } else { None };
-    let answer = match stable {
-        Some(answer) => answer,
-        None => {
-            call(client, group, |mut groups| {
-                let request = request.clone();
-                async move { groups.fetch_offsets(request).await }
-            })
-            .await?
-        }
+    let answer = if stable {
+        Box::pin(transaction::call(client, group, request, |mut service, request| async move {
+            service.fetch_stable_offsets(request).await
+        }))
+        .await?
+    } else {
+        call(client, group, |mut groups| {
+            let request = request.clone();
+            async move { groups.fetch_offsets(request).await }
+        })
+        .await?
     };
     let committed = |offset: &v1::CommittedOffset| {
         let topic_id = TopicId::from_slice(&offset.topic_id).ok()?;
         Some((PartitionId { topic_id, index: offset.partition }, offset.offset))
     };
     Ok(answer.offsets.iter().filter_map(committed).collect())
-}
-
-/// Returns `None` if the cluster has no transactions.
-async fn fetch_stable(
-    client: &Client,
-    request: v1::FetchOffsetsRequest,
-) -> Result<Option<v1::FetchOffsetsResponse>, GroupError> {
-    let asked =
-        transaction::call(client, &request.group, request.clone(), |mut service, request| async move {
-            service.fetch_stable_offsets(request).await
-        });
-    match asked.await {
-        Err(error)
-            if matches!(error.reason(), Some(Reason::UnsupportedProtocol | Reason::FeatureDisabled)) =>
-        {
-            Ok(None)
-        }
-        answer => answer.map(Some),
-    }
 }
 
 /// Returns separate connections for the heartbeat task.

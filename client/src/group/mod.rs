@@ -70,7 +70,7 @@ impl Group {
     /// Joins the group as a worker that uses these topics as queues.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if consumers use the group. `FEATURE_DISABLED` below feature level 14.
+    /// `INVALID_ARGUMENT` if consumers use the group.
     pub async fn worker<I>(&self, topics: I) -> Result<Worker, GroupError>
     where
         I: IntoIterator,

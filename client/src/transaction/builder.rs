@@ -50,8 +50,7 @@ impl TransactionalProducerBuilder {
     /// Takes the id. This aborts the open transaction of an earlier producer with the same id, and fences that producer.
     ///
     /// # Errors
-    /// `Repeat`: no coordinator answered. `Fatal`: the id or the time-out is invalid, a permission is missing, or the cluster's
-    /// feature level is below 5.
+    /// `Repeat`: no coordinator answered. `Fatal`: the id or the time-out is invalid, or a permission is missing.
     pub async fn build(self) -> Result<TransactionalProducer, TransactionError> {
         let producer = self.take_id(None).await?;
         TransactionalProducer::new(self, producer)

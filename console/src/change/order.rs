@@ -222,8 +222,10 @@ impl Order {
 async fn create(client: &Client, name: &str, config: TopicConfig, dry_run: bool) -> Answer<Outcome> {
     create::check_name(&client.metadata(), name)?;
     let replicas = create::planned_replicas(&client.metadata(), config)?;
-    check_supported(client, &with_defaults(config, replicas).map_err(|why| Problem::wrong(why.to_string()))?)
-        .await?;
+    check_supported(
+        client,
+        &with_defaults(config, replicas).map_err(|why| Problem::wrong(why.to_string()))?,
+    )?;
     let inherited = create::Inherited::of(client, config).await?;
     if !dry_run {
         client.admin().create_topic(name, config).await?;
@@ -249,9 +251,8 @@ async fn create(client: &Client, name: &str, config: TopicConfig, dry_run: bool)
     })
 }
 
-/// Refuses settings that need a higher feature level, or an object store that the cluster lacks.
-async fn check_supported(client: &Client, config: &TopicConfig) -> Answer<()> {
-    client.admin().check_topic_config(config).await?;
+/// Refuses settings that need an object store that the cluster lacks.
+fn check_supported(client: &Client, config: &TopicConfig) -> Answer<()> {
     plimsoll_proto::remote::allow(client.metadata().object_store.as_ref(), config)
         .map_err(|refusal| Problem::wrong(refusal.message))
 }
@@ -264,7 +265,7 @@ async fn limit(session: &Session, request: &AlterTopicRequest, dry_run: bool) ->
     {
         altered(&config, request).map_err(|why| Problem::wrong(why.to_string()))?;
     }
-    check_supported(client, &with_request(&TopicConfig::default(), request)).await?;
+    check_supported(client, &with_request(&TopicConfig::default(), request))?;
     let done = Alteration::plan(client, host, request.clone()).await?.run(client, dry_run).await?;
     let (said, losses) = (done.said(), done.losses());
     let told = ChangeSummary {

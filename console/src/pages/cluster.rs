@@ -30,7 +30,7 @@ async fn page(visit: &Visit) -> Answer<Page> {
     let mirrored = if figures.status.mirror.is_some() { Some(visit.session.mirrors().await) } else { None };
     let body = html! {
         h1 { "Cluster" }
-        p.dim.path { (hex(&figures.status.cluster_id)) " \u{b7} feature level " (figures.status.feature_level.max(1)) }
+        p.dim.path { (hex(&figures.status.cluster_id)) " \u{b7} feature level " (figures.status.feature_level) }
         (bootstrap_servers(figures))
         section { h2 { "Storage nodes" } (nodes(visit, figures)) }
         section {
@@ -157,7 +157,7 @@ fn kafka_addresses(info: &SpuInfo) -> Markup {
     }
 }
 
-/// Earlier versions do not tell theirs, and neither does a server that is down.
+/// A server that is down does not tell its version.
 fn version(process: Option<&ProcessFacts>) -> String {
     let told = process.filter(|process| !process.version.is_empty());
     told.map_or_else(|| UNKNOWN.to_owned(), |process| line(&process.version))

@@ -118,7 +118,6 @@ fn lacks(timeline: &Timeline) -> String {
         let nodes = format!("node{plural} {}", listed(nodes.iter().map(|spu| spu.0)));
         match lack {
             Lack::NoAnswer => format!("There is no answer from {nodes}."),
-            Lack::OldVersion => format!("The version on {nodes} is too old to keep these figures."),
             Lack::ShortPast => format!("The figures of {nodes} begin later than the others."),
             Lack::Dropped => {
                 format!("There are too many topics or groups on {nodes}, so small ones may be left out.")

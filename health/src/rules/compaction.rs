@@ -2,7 +2,6 @@
 
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::compaction::{awaits_policy, policy};
-use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::v1::VolumeFacts;
 
 use super::Picture;
@@ -10,11 +9,8 @@ use crate::finding::{Member, Occurrences};
 use crate::words;
 use crate::{Code, Subject};
 
-/// Adds the topics from a lower feature level whose cleaning nobody has started.
+/// Adds the topics that [await their policy](awaits_policy), whose cleaning nobody has started.
 pub(super) fn not_started(picture: &Picture<'_>, found: &mut Occurrences) {
-    if !FeatureLevel::from_wire(picture.status.feature_level).has(Feature::Compaction) {
-        return;
-    }
     for topic in picture.topics {
         let Some(config) = topic.config.filter(awaits_policy) else { continue };
         let policy = policy(&config).name();

@@ -33,18 +33,9 @@ pub(crate) struct EnforceArgs {
     change: ChangeArgs,
 }
 
-/// Controllers that know no audit mode enforce as soon as there is an entry.
-fn of(access: &ChangeAccessResponse) -> Enforcement {
-    match access.enforcement() {
-        Enforcement::Unspecified if access.users.is_empty() && access.rules.is_empty() => Enforcement::Off,
-        Enforcement::Unspecified => Enforcement::On,
-        known => known,
-    }
-}
-
 /// The enforcement as a word for programs.
 pub(crate) fn name(access: &ChangeAccessResponse) -> &'static str {
-    match of(access) {
+    match access.enforcement() {
         Enforcement::On => "on",
         Enforcement::Audit => "audit",
         Enforcement::Off | Enforcement::Unspecified => "off",
@@ -53,14 +44,14 @@ pub(crate) fn name(access: &ChangeAccessResponse) -> &'static str {
 
 /// Lines for the end of a list of users or permissions. Empty outside the audit mode.
 pub(crate) fn note(access: &ChangeAccessResponse) -> &'static str {
-    if of(access) == Enforcement::Audit { NOT_ENFORCED } else { "" }
+    if access.enforcement() == Enforcement::Audit { NOT_ENFORCED } else { "" }
 }
 
 /// Says if a change has turned the enforcement on or off, or has no effect yet.
 pub(crate) fn tell(before: &ChangeAccessResponse, after: &ChangeAccessResponse) {
-    match of(after) {
+    match after.enforcement() {
         Enforcement::Audit => say(NOT_ENFORCED.trim_end()),
-        same if same == of(before) => {}
+        same if same == before.enforcement() => {}
         Enforcement::On => say("permissions are enforced now: servers refuse what no permission allows"),
         Enforcement::Off | Enforcement::Unspecified => {
             say("permissions are off now: everyone who can connect may do everything")
@@ -86,7 +77,7 @@ pub(crate) fn tell_plan(before: &ChangeAccessResponse, makes_admin: bool) -> Out
 
 /// Fails as the controllers would, for the dry run of a removal that leaves no user and no permission.
 pub(crate) fn plan_last_removal(before: &ChangeAccessResponse, force: bool) -> Outcome {
-    if of(before) == Enforcement::On && !force {
+    if before.enforcement() == Enforcement::On && !force {
         let why = "this is the last permission, and without it everyone who can connect may do everything\n\
                    if you want that, add --force";
         return Err(Failure::new(Code::Failed, why));
@@ -100,7 +91,8 @@ pub(super) async fn audit(args: AuditArgs, host: &Host) -> Outcome {
     if !args.change.dry_run {
         tell(&before, &admin.audit_permissions().await?);
     }
-    let undo = (of(&before) == Enforcement::On).then(|| Typed::new("acl enforce", &[]).flags(" --force"));
+    let undo =
+        (before.enforcement() == Enforcement::On).then(|| Typed::new("acl enforce", &[]).flags(" --force"));
     let would = "begin the audit mode, in which permissions are not enforced";
     Change::new(args.change, would, "began the audit mode").undo_all(undo).print(args.change)
 }
@@ -108,7 +100,7 @@ pub(super) async fn audit(args: AuditArgs, host: &Host) -> Outcome {
 pub(super) async fn enforce(args: EnforceArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     let admin = client.admin();
-    let before = of(&changeable(&admin).await?);
+    let before = changeable(&admin).await?.enforcement();
     if before == Enforcement::Off {
         return Err(Failure::new(
             Code::Failed,

@@ -35,10 +35,11 @@ mod tests {
             volume_id: vec![1; 16].into(),
             level: DiskLevel::Reclaim.into(),
             capacity_bytes: 10_000,
-            free_bytes: 2_000,
-            fill_bytes_per_s: 10,
-            throttle_enter_bytes: 1_000,
-            read_only_enter_bytes: 500,
+            forecast: Some(plimsoll_proto::v1::VolumeForecast {
+                throttle_in_ms: Some(100_000),
+                read_only_in_ms: Some(150_000),
+                ..Default::default()
+            }),
             ..VolumeFacts::default()
         };
         let quiet = VolumeFacts { volume_id: vec![2; 16].into(), ..VolumeFacts::default() };

@@ -200,7 +200,7 @@ const KEYS: &[Key] = &[
         "",
         "Moves replicas, one at a time, to volumes that are used less, such as those of a new node; false in the file turns that off",
     )
-    .absent("true from feature level 9 on"),
+    .absent("true"),
     key(
         "no_rebalance",
         Kind::Switch,

@@ -6,7 +6,6 @@ use clap::Args;
 use plimsoll_client::{TopicConfig, TopicInfo};
 use plimsoll_host::Host;
 use plimsoll_proto::copies::{default_replicas, fewest, members};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::settings::minimum;
 use serde::Serialize;
@@ -85,12 +84,11 @@ pub(super) async fn add(args: AddReplicasArgs, host: &Host) -> Outcome {
         .collect();
     for raised in &topics {
         let keeps_minimum = |topic: &&TopicInfo| {
-            !image.feature_level.has(Feature::FollowingMinimum)
-                || minimum::is_own(
-                    &topic.config.unwrap_or_default(),
-                    &topic.kafka_settings,
-                    topic.inherited.as_ref(),
-                )
+            minimum::is_own(
+                &topic.config.unwrap_or_default(),
+                &topic.kafka_settings,
+                topic.inherited.as_ref(),
+            )
         };
         let config = image.topic_by_name(&raised.topic).filter(keeps_minimum).and_then(|topic| topic.config);
         if let Some(note) = config.and_then(|config| low_minimum(raised, config, args.change)) {

@@ -117,9 +117,8 @@ async fn create_one(
     }
 }
 
-/// Checks the settings, and tells what the user may not expect. Returns them with the defaults of the cluster.
+/// Tells what the user may not expect. Returns the settings with the defaults of the cluster.
 async fn tell_settings(client: &Client, config: TopicConfig) -> Result<TopicConfig, Failure> {
-    client.admin().check_topic_config(&config).await?;
     let inherited = Inherited::of(client, config).await?;
     if let Some(note) = &inherited.note {
         say(format!("plimsoll: {note}"));

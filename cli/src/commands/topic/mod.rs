@@ -88,7 +88,7 @@ pub(crate) struct Topic {
     replicas: u32,
     #[serde(flatten)]
     settings: SettingFields,
-    /// False for the policy `delete`, and for a topic from before feature level 4 until its policy is set again.
+    /// False for the policy `delete`, and for a topic of an early version until its policy is set again.
     is_cleaned: bool,
     partitions: Vec<Partition>,
     /// Names the nodes whose copies are not counted, in one line.

@@ -579,7 +579,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: OFFSETS_FEW_COPIES, from: controllers }
         annotations:
           summary: "The internal topic with the offsets of consumer groups has fewer replicas than the cluster's default: one for each storage node, at most 3"
-          remedy: "Add replicas. Groups keep working meanwhile. An upgraded cluster needs `plimsoll cluster finalize` first."
+          remedy: "Add replicas. Groups keep working meanwhile."
           next: |-
             plimsoll topic add-replicas __offsets
           runbook: "docs/runbooks.md#offsets_few_copies"
@@ -789,7 +789,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: OFFSETS_NEARFULL, from: node }
         annotations:
           summary: "spu {{ $labels.spu }} {{ $labels.volume }}: The offsets of consumer groups take 80 % or more of the room that they can get on a volume"
-          remedy: "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
+          remedy: "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
           next: |-
             plimsoll group list
           runbook: "docs/runbooks.md#offsets_nearfull"

@@ -286,7 +286,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         }),
         (Code::ReclaimCannotKeepUp, |w| {
             level(w, DiskLevel::Throttle, DiskCause::Bytes, 9 * GIB);
-            w.facts().time_to_full_ms = 60_000;
+            w.facts().forecast.get_or_insert_default().read_only_in_ms = Some(60_000);
         }),
         (Code::DiskHeld, |w| level(w, DiskLevel::ReadOnly, DiskCause::Hold, 20 * GIB)),
         (Code::DiskUnknown, |w| w.facts().unknown = true),
@@ -351,7 +351,6 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             (facts.offsets_bytes, facts.transactional_id_bytes, facts.offsets_limit_bytes) = (50, 40, 100);
         }),
         (Code::CompactionNotStarted, |w| {
-            w.status.feature_level = 4;
             w.topics[0].config.get_or_insert_default().needs_keys = true;
         }),
         (Code::TombstonesHeld, |w| {
