@@ -71,7 +71,7 @@ async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
         let created = broker.controllers.create_topic(OFFSETS_TOPIC, TopicConfig::default());
         drop(broker.host.clock.timeout(CREATED_WAIT_MAX, created).await);
     }
-    let missing = names.filter(|name| is_valid(&image, name) && image.topic_by_name(name).is_none());
+    let missing = names.filter(|name| is_valid(name) && image.topic_by_name(name).is_none());
     if !broker.auto_create_topics {
         // A node that has just started knows no topic yet.
         return missing.filter(|_| image.version.0 > 0).for_each(|name| broker.missing_topics.report(name));
@@ -83,8 +83,8 @@ async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
 }
 
 /// True if clients can create a topic with this name.
-fn is_valid(image: &MetadataImage, name: &str) -> bool {
-    !is_internal(name) && TopicName::new(name).is_ok() && image.feature_level.allow_topic_name(name).is_ok()
+fn is_valid(name: &str) -> bool {
+    !is_internal(name) && TopicName::new(name).is_ok()
 }
 
 /// The metadata for these topics; `None` stands for all.
@@ -138,7 +138,7 @@ fn one_topic(
     if let Some(known) = found.and_then(|topic| known_topic(image, advertised, topic, version)) {
         return known;
     }
-    let code = asked_name(wanted).map_or(Code::UnknownTopicId, |name| code_of_missing(image, name));
+    let code = asked_name(wanted).map_or(Code::UnknownTopicId, |name| code_of_missing(name));
     let missing = MetadataResponseTopic::default()
         .with_error_code(code.code())
         .with_is_internal(asked_name(wanted) == Some(CONSUMER_OFFSETS))
@@ -147,8 +147,8 @@ fn one_topic(
 }
 
 /// If no topic can have the name, clients give up at once instead of waiting for it.
-pub(crate) fn code_of_missing(image: &MetadataImage, name: &str) -> Code {
-    if name == CONSUMER_OFFSETS || is_valid(image, name) {
+pub(crate) fn code_of_missing(name: &str) -> Code {
+    if name == CONSUMER_OFFSETS || is_valid(name) {
         Code::UnknownTopicOrPartition
     } else {
         Code::InvalidTopicException

@@ -12,7 +12,7 @@ use plimsoll_proto::v1::{self, AccessEdits, Acl, Enforcement};
 use twox_hash::XxHash32;
 
 use crate::account::{AclFact, AclState};
-use crate::notes::{self, StoredNotes};
+use crate::notes::StoredNotes;
 use crate::source::{Layout, catalog};
 use crate::{Mirror, MirrorError};
 
@@ -174,7 +174,7 @@ impl AclCopier {
         self.unstored.retain(|checksum| !is_gone(checksum));
         let forgotten: Vec<u64> = copied.into_iter().filter(is_gone).take(NOTED_AT_ONCE).collect();
         let mut is_due = stored.is_none() || !forgotten.is_empty() || !self.unstored.is_empty();
-        while is_due && notes::are_stored(&mirror.client) {
+        while is_due {
             let copied: Vec<u64> = self.unstored.iter().take(NOTED_AT_ONCE).copied().collect();
             let source_cluster = layout.cluster_id.clone();
             let acls =

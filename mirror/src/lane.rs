@@ -249,10 +249,10 @@ impl Lane {
         if from <= standing.theirs.start {
             ledger.of(id).resume(began_ms, 0);
         } else if rewritten.is_cleaned && ledger.of(id).may_miss_tombstones(pair.keeps, now_ms) {
-            let Mirror { client, selection, .. } = &self.shared.mirror;
+            let Mirror { selection, .. } = &self.shared.mirror;
             let is_accepted =
                 selection.accepted.iter().any(|it| it.covers(Kind::StaleKeys, &pair.to_string(), &pair.name));
-            if !(is_accepted || (ledger.of(id).is_first_copy() && notes::are_stored(client))) {
+            if !(is_accepted || ledger.of(id).is_first_copy()) {
                 return Err(Trouble::Stop(format!(
                     "the copy is older than delete.retention.ms, so it may keep keys that the source has deleted; --accept stale-keys:{pair} goes on, or {AFRESH}"
                 )));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use plimsoll_client::mirrors::MirrorCalls;
 use plimsoll_client::{AdminError, Client};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::{self, CopyFlaw, FlawKind, MirrorNotes};
 use prost::Message as _;
@@ -68,11 +67,6 @@ impl StoredNotes {
     }
 }
 
-/// False at a feature level that stores no notes.
-pub(crate) fn are_stored(client: &Client) -> bool {
-    client.metadata().feature_level.has(Feature::MirrorNotes)
-}
-
 pub(crate) fn of_topic(topic: TopicId) -> MirrorNotes {
     MirrorNotes { topic_id: topic.to_bytes(), ..MirrorNotes::default() }
 }
@@ -82,9 +76,8 @@ pub(crate) fn of_flaw(id: PartitionId, kind: FlawKind, offsets: std::ops::Range<
     MirrorNotes { flaws: vec![flaw], ..of_topic(id.topic_id) }
 }
 
-/// Does nothing at a feature level that stores no notes.
 pub(crate) async fn store(client: &Client, mut all: Vec<MirrorNotes>) -> Result<(), AdminError> {
-    while are_stored(client) && !all.is_empty() {
+    while !all.is_empty() {
         let mut bytes = 0;
         let fitting = all.iter().take_while(|notes| {
             bytes += notes.encoded_len();

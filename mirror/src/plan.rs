@@ -126,7 +126,7 @@ async fn add_topics(
             if values.get("max.message.bytes").and_then(|it| it.parse().ok()) > Some(*BATCH_BYTES.end()) {
                 leave_out("batches above 16 MiB, if it has any");
             }
-            import::new_topic(partitions, &values, &defaults, image.feature_level)
+            import::new_topic(partitions, &values, &defaults)
         });
         let Ok(request) = request.inspect_err(|why| leave_out(why)) else { continue };
         if theirs.id.is_nil() {

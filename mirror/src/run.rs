@@ -37,7 +37,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const REPORTS_AT_ONCE: usize = 400;
 /// A broker that has just started shows no topics. So a copy waits this long for its source before it counts as stopped.
 const ABSENT_MS_MAX: u64 = 60_000;
-const NO_NOTES: &str = "below feature level 15, a restart of the mirror forgets its stops and the ACLs that were removed here, and no shortfall raises the alert; see `plimsoll cluster finalize`";
 
 /// The settings of [`Mirror::run`].
 #[derive(Clone, Copy, Debug)]
@@ -377,11 +376,10 @@ impl Run {
     fn reports(&self) -> Vec<v1::MirrorProgress> {
         let (blocker, image) =
             (self.blocker().filter(|_| self.finished.is_some()), self.shared.mirror.client.metadata());
-        let has_notes = notes::are_stored(&self.shared.mirror.client);
         let mirrored = self.topics.mirrored.chunk_by(|one, next| one.id.topic_id == next.id.topic_id).map(|topic| {
             let mut report = locked(&self.shared.ledger).report(topic);
             report.complete_ms = self.finished.as_ref().filter(|it| it.ends.contains_key(&topic[0].id)).map_or(0, |it| it.began_ms);
-            report.moved_ms = report.moved_ms.min(Some(self.rounds_moved_ms)).filter(|_| has_notes);
+            report.moved_ms = report.moved_ms.min(Some(self.rounds_moved_ms));
             if let Some(pair) = blocker.filter(|pair| pair.id.topic_id == topic[0].id.topic_id && report.problem.is_empty()) {
                 report.problem = format!("the commits of all groups wait for {pair}, which is behind or has an open transaction");
             }
@@ -394,12 +392,11 @@ impl Run {
                 false => (config.partitions, orphan.why.as_str()),
             };
             let problem = format!("{}: {why}", orphan.name);
-            let moved_ms = has_notes.then_some(0);
             v1::MirrorProgress {
                 topic_id: id.to_bytes(),
                 stopped_partitions,
                 problem,
-                moved_ms,
+                moved_ms: Some(0),
                 ..Default::default()
             }
         });
@@ -427,7 +424,6 @@ impl Run {
             );
         }
         problems.extend(self.shortfalls.iter().chain(&self.slow_problems).cloned());
-        problems.extend((!notes::are_stored(&self.shared.mirror.client)).then(|| NO_NOTES.to_owned()));
         Progress {
             partitions: self.topics.mirrored.len(),
             copied_bytes: locked(&self.shared.ledger).copied_bytes,

@@ -9,7 +9,6 @@ use plimsoll_client::mirrors::MirrorCalls;
 use plimsoll_kafka_terms::import;
 use plimsoll_kafka_terms::settings::{Source as Origin, describe};
 use plimsoll_proto::compaction::{CleaningSettings, is_cleaned};
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::topic::KafkaSettings;
 use plimsoll_proto::v1::{self, TopicConfig, TopicInfo};
 use twox_hash::XxHash32;
@@ -86,7 +85,6 @@ fn stored_checksum(topic: &TopicInfo, notes: &StoredNotes) -> Option<u32> {
 /// The portable settings of some topics of the source, or the reason why a topic has none.
 pub(crate) struct TopicValues {
     values: BTreeMap<String, Result<KafkaSettings, String>>,
-    level: FeatureLevel,
 }
 
 impl TopicValues {
@@ -105,14 +103,13 @@ impl TopicValues {
             };
             (name.clone(), values)
         });
-        Ok(Self { values: values.collect(), level: mirror.client.metadata().feature_level })
+        Ok(Self { values: values.collect() })
     }
 
     /// Our own defaults and changes say nothing about the source.
     pub(crate) fn keeping(&self) -> BTreeMap<String, Keeping> {
         let of = |values: &KafkaSettings| {
-            let config =
-                import::new_topic(1, values, &v1::TopicDefaults::default(), self.level).ok()?.config?;
+            let config = import::new_topic(1, values, &v1::TopicDefaults::default()).ok()?.config?;
             Some(Keeping::of(&config))
         };
         self.values
@@ -130,7 +127,7 @@ impl TopicValues {
         }
         let differs = |(name, value): &(&String, &String)| {
             let one = [((*name).clone(), (*value).clone())].into();
-            !matches!(import::change(ours, &one, self.level), Ok(None))
+            !matches!(import::change(ours, &one), Ok(None))
         };
         Ok(values.iter().filter(differs).map(|(name, _)| name.clone()).collect())
     }
@@ -174,8 +171,7 @@ impl TopicValues {
             let request = v1::CreateTopicRequest {
                 name: name.to_owned(),
                 mirror: Some(origin.into()),
-                ..import::new_topic(partitions, values, &defaults, self.level)
-                    .map_err(MirrorError::Settings)?
+                ..import::new_topic(partitions, values, &defaults).map_err(MirrorError::Settings)?
             };
             MirrorCalls(client).create_topic(request).await?;
             return note_checksum(mirror, name, None).await;
@@ -188,12 +184,12 @@ impl TopicValues {
         }
         let noted = stored_checksum(ours, stored);
         if noted.is_some_and(|noted| noted != checksum(ours)) {
-            let is_equal_again = matches!(import::change(ours, values, self.level), Ok(None));
+            let is_equal_again = matches!(import::change(ours, values), Ok(None));
             return if is_equal_again { note_checksum(mirror, name, noted).await } else { Ok(()) };
         }
         let image = client.metadata();
         let ours = image.topic_by_name(name).unwrap_or(ours);
-        let Some(request) = import::change(ours, values, self.level).map_err(MirrorError::Settings)? else {
+        let Some(request) = import::change(ours, values).map_err(MirrorError::Settings)? else {
             return note_checksum(mirror, name, noted).await;
         };
         // A mirror that dies after the change must not take it for that of an operator.

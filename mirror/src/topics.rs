@@ -5,7 +5,6 @@ use std::str::FromStr;
 
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::TopicInfo;
@@ -183,12 +182,6 @@ pub(crate) fn set_keeping(pairs: &mut [Pair], of_source: &BTreeMap<String, Keepi
 
 /// Checks that our cluster can mirror this source.
 pub(crate) fn check_clusters(mirror: &Mirror, layout: &Layout) -> Result<(), MirrorError> {
-    mirror
-        .client
-        .metadata()
-        .feature_level
-        .require(Feature::Mirrors)
-        .map_err(|detail| MirrorError::Settings(detail.message))?;
     if layout.cluster_id == mirror.client.cluster_id().to_string() {
         return Err(MirrorError::Settings("the source is this cluster itself".to_owned()));
     }

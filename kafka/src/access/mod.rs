@@ -10,7 +10,6 @@ pub(crate) mod tests;
 
 use kafka_protocol::ResponseError as Code;
 use plimsoll_host::Permit;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1::change_access_request::Change;
 use plimsoll_proto::v1::{self, Reason};
 
@@ -34,12 +33,9 @@ struct Editor<'a> {
 impl<'a> Editor<'a> {
     /// Checks that this client can make a request with so many entries.
     fn new(broker: &'a Broker, permit: &Permit, entries: usize) -> Result<Self, Refused> {
-        let image = broker.image();
-        if image.access.is_off() {
+        if broker.image().access.is_off() {
             return Err(security_disabled());
         }
-        // An older controller would take the edits for a request to list, and report success.
-        image.feature_level.require(Feature::KafkaAccess).map_err(|detail| Refused::from(*detail))?;
         if !permit.is_encrypted() {
             let why = "users and permissions are changed only on encrypted connections";
             return Err(Refused::new(Code::ClusterAuthorizationFailed, why));
@@ -60,14 +56,6 @@ impl<'a> Editor<'a> {
 
     /// Makes all edits or none, and waits until this node knows them.
     async fn apply(&self, edits: v1::AccessEdits) -> Result<(), Refused> {
-        // An older controller would leave out a denial, and make the other edits.
-        if !edits.add_acls.is_empty() {
-            self.broker
-                .image()
-                .feature_level
-                .require(Feature::WholeAcls)
-                .map_err(|detail| Refused::from(*detail))?;
-        }
         if edits != v1::AccessEdits::default() {
             let edits = v1::AccessEdits { is_brief: true, ..edits };
             let changed = self.ask(Some(Change::Edits(edits))).await?;

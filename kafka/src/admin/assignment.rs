@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::BrokerId;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{ErrorDetail, PartitionNodes, Reason, SpuDuty};
@@ -33,8 +32,6 @@ pub(super) fn of_new_partitions<'a>(
     chosen: impl Iterator<Item = &'a [BrokerId]>,
     replicas: u32,
 ) -> Result<Vec<PartitionNodes>, Refused> {
-    // A controller of an earlier version would ignore the choice.
-    image.feature_level.require(Feature::ChosenNodes).map_err(|detail| wrong(detail.message))?;
     let serves = |id: &u32| image.spus.get(&SpuId(*id)).is_some_and(|spu| spu.duty() == SpuDuty::Serving);
     let one = |chosen| {
         let spu_ids = nodes(image, chosen)?;

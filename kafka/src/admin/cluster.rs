@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
     DescribeQuorumRequest, DescribeQuorumResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{ClusterStatusRequest, ClusterStatusResponse, ControllerStatus, SpuInfo};
@@ -112,16 +112,12 @@ pub(crate) fn with_features(
         key.with_min_version_level(level).with_max_version_level(level)
     };
     let known = [(FEATURE_LEVEL, number(FeatureLevel::NEWEST)), TRANSACTION_VERSION, SHARE_VERSION];
-    let transactions = level.has(Feature::Transactions).then_some(TRANSACTION_VERSION);
-    let in_use = [(FEATURE_LEVEL, number(level))]
-        .into_iter()
-        .chain(transactions)
-        .chain(level.has(Feature::Queues).then_some(SHARE_VERSION));
+    let in_use = [(FEATURE_LEVEL, number(level)), TRANSACTION_VERSION, SHARE_VERSION];
     // The level never falls, so it can serve as its own epoch.
     let answer = answer.with_finalized_features_epoch(level.to_wire().into());
     answer
         .with_supported_features(known.map(supported).into())
-        .with_finalized_features(in_use.map(finalized).collect())
+        .with_finalized_features(in_use.map(finalized).into())
 }
 
 pub(crate) async fn quorum(

@@ -3,7 +3,6 @@
 use kafka_protocol::ResponseError as Code;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::copies::{default_replicas, members};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::check_name;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::settings::kafka::KafkaSetting;
@@ -173,16 +172,6 @@ pub(super) async fn alter_group(
 }
 
 async fn send(broker: &Broker, changes: SettingChanges, dry_run: bool) -> Result<(), Refused> {
-    // Controllers of a lower level would ignore these.
-    if changes.group_defaults.iter().any(|change| change.value.is_some()) {
-        broker.image().feature_level.require(Feature::GroupDefaults).map_err(|refusal| *refusal)?;
-    }
-    // Controllers of a lower level may not know the call, and have nothing to remove.
-    if let Err(refusal) = broker.image().feature_level.require(Feature::ClusterSettings) {
-        let sets = changes.topic_defaults.iter().any(|it| it.value.is_some())
-            || changes.groups.iter().any(|it| it.value.is_some());
-        return if sets { Err((*refusal).into()) } else { Ok(()) };
-    }
     let changed = broker.controllers.call(|mut admin| {
         let request = ChangeSettingsRequest { changes: Some(changes.clone()), dry_run };
         async move { admin.change_settings(request).await }

@@ -251,7 +251,7 @@ async fn alter_topic(broker: &Broker, change: &Change, only_check: bool) -> Resu
                 Edit::List { values, adds } => settings.edit_list(name, values, *adds)?,
             }
         }
-        let request = settings.change(&topic, broker.image().feature_level)?;
+        let request = settings.change(&topic)?;
         if only_check {
             let opted_in = topic::with_request(&Default::default(), &request);
             return remote::allow(broker.image().object_store.as_ref(), &opted_in).map_err(|it| (*it).into());

@@ -113,7 +113,6 @@ async fn relocate(
         ReassignRequest { topic: topic.to_owned(), partition: partition.index, volume, ..Default::default() };
     super::moves::reassign(broker, request).await.map_err(|detail| match detail.reason() {
         Reason::NoPlacement => Code::KafkaStorageError,
-        Reason::FeatureDisabled => Code::InvalidRequest,
         _ => Code::ReplicaNotAvailable,
     })
 }

@@ -2,7 +2,6 @@
 
 use kafka_protocol::ResponseError as Code;
 use plimsoll_proto::copies::{default_replicas, members};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::settings::kafka::Values;
 use plimsoll_spu::runtime::Side;
 
@@ -84,10 +83,6 @@ pub(super) fn alter(broker: &Broker, change: &Change, only_check: bool) -> Resul
             }
         }
     }
-    if rates.iter().any(|(_, rate)| rate.is_some()) {
-        // Without the stored lists of throttled replicas, a rate would have no effect.
-        broker.image().feature_level.require(Feature::KafkaSettings).map_err(|detail| *detail)?;
-    }
     for (side, rate) in rates.into_iter().filter(|_| !only_check) {
         broker.node.replication_throttle(side).set_rate(rate);
     }
@@ -96,14 +91,13 @@ pub(super) fn alter(broker: &Broker, change: &Change, only_check: bool) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::feature::FeatureLevel;
 
     use super::*;
     use crate::testing::TestBroker;
     use crate::wire::text::text;
 
     #[tokio::test]
-    async fn a_throttle_is_set_only_if_it_will_act_and_the_whole_change_is_good() {
+    async fn a_throttle_is_set_only_if_the_whole_change_is_good() {
         let test = TestBroker::start().await;
         let (name, side) = THROTTLES[0];
         let set = |names: &[&str], only_check| {
@@ -112,10 +106,6 @@ mod tests {
             let code = alter(&test.broker, &change, only_check).err().map(|refused| refused.code);
             (code, test.broker.node.replication_throttle(side).rate())
         };
-        assert_eq!(set(&[name], false), (Some(Code::PolicyViolation.code()), None));
-        let mut image = (*test.broker.image()).clone();
-        (image.feature_level, image.version.0) = (FeatureLevel::NEWEST, image.version.0 + 1);
-        test.broker.node.control().apply_metadata(image.into());
         assert_eq!(set(&[name, "log.retention.ms"], false), (Some(Code::InvalidRequest.code()), None));
         assert_eq!(set(&[name], true), (None, None));
         assert_eq!(set(&[name], false), (None, Some(9)));

@@ -10,7 +10,6 @@ use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, alter_client_quotas_response as altered,
 };
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::quota::{self, CHANGES_MAX, DEFAULT};
 use plimsoll_proto::v1::{ChangeQuotasRequest, Quota};
@@ -125,8 +124,6 @@ pub(crate) async fn alter(broker: &Broker, request: AlterClientQuotasRequest) ->
 }
 
 async fn send(broker: &Broker, request: ChangeQuotasRequest) -> Result<u64, Refused> {
-    // A controller of an earlier version would not know the call.
-    broker.image().feature_level.require(Feature::Quotas).map_err(|refusal| *refusal)?;
     let changed = broker.controllers.call(|mut admin| {
         let request = request.clone();
         async move { admin.change_quotas(request).await }

@@ -55,7 +55,7 @@ pub(crate) fn describe(
             .with_is_internal(name == CONSUMER_OFFSETS)
             .with_topic_authorized_operations(operations::on_topic(sight, name));
         let Some(known) = visible::by_name(&image, name) else {
-            answer.topics.push(topic.with_error_code(metadata::code_of_missing(&image, name).code()));
+            answer.topics.push(topic.with_error_code(metadata::code_of_missing(name).code()));
             continue;
         };
         let mut rest = known.partitions.iter().skip(if name == first { index } else { 0 });

@@ -11,7 +11,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::copies;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::{TopicId, TopicName};
 use plimsoll_proto::image::MetadataImage;
@@ -24,7 +23,6 @@ use super::settings::catalog::shown;
 use super::settings::{self, Settings};
 use super::{Refused, assignment, each_once};
 use crate::broker::Broker;
-use crate::metadata::is_up;
 use crate::visible::{self, CONSUMER_OFFSETS};
 use crate::wire::text::{signed, text};
 
@@ -79,8 +77,7 @@ pub(super) async fn current(broker: &Broker, name: &str, may_lag: bool) -> Resul
 
 /// Checks that the cluster has enough nodes for new partitions.
 pub(super) fn check_replicas(image: &MetadataImage, replicas: u32) -> Result<(), Refused> {
-    let may_wait = image.feature_level.has(Feature::WaitingReplicas);
-    let nodes = copies::members(image.spus.values().filter(|spu| may_wait || is_up(spu)));
+    let nodes = copies::members(image.spus.values());
     if replicas > nodes {
         let message = format!("{replicas} replicas need as many nodes; {nodes} are there");
         return Err(Refused::new(Code::InvalidReplicationFactor, message));
@@ -113,9 +110,9 @@ async fn create_one(broker: &Broker, topic: &CreatableTopic, only_check: bool) -
         let empty = || Refused::new(Code::InvalidConfig, format!("{} has no value", shown(&config.name)));
         settings.set(&config.name, config.value.as_deref().ok_or_else(empty)?)?;
     }
-    let asked = settings.for_creation(&image.settings.defaults(), image.feature_level)?;
+    let asked = settings.for_creation(&image.settings.defaults())?;
     let likely = replicas.unwrap_or_else(|| copies::default_replicas(copies::members(image.spus.values())));
-    let planned = settings.new_topic(partitions, likely, image.feature_level)?;
+    let planned = settings.new_topic(partitions, likely)?;
     if only_check {
         remote::allow(image.object_store.as_ref(), &asked).map_err(|detail| *detail)?;
         // The controllers also wait for nodes that are just starting.
@@ -136,8 +133,6 @@ fn check_new_name(image: &MetadataImage, name: &str) -> Result<(), Refused> {
         let why = format!("the name {name} is reserved for an internal topic");
         return Err(Refused::new(Code::InvalidTopicException, why));
     }
-    let allowed = image.feature_level.allow_topic_name(name);
-    allowed.map_err(|detail| Refused::new(Code::InvalidTopicException, detail.message))?;
     match image.topic_by_name(name) {
         Some(_) => Err(Refused::new(Code::TopicAlreadyExists, format!("Topic '{name}' already exists."))),
         None => Ok(()),

@@ -5,7 +5,6 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
@@ -66,17 +65,8 @@ pub(crate) fn response(found: Vec<(StrBytes, Found)>, version: i16) -> FindCoord
 
 async fn find(broker: &Broker, key: &str, key_type: i8) -> Found {
     let none = (Code::CoordinatorNotAvailable, "no node is the coordinator now");
-    match key_type {
-        GROUP => {}
-        TRANSACTIONAL_ID if broker.image().feature_level.has(Feature::Transactions) => {}
-        // The node has no metadata yet.
-        TRANSACTIONAL_ID if broker.image().version.0 == 0 => return Err(none),
-        // Clients take this code for final, and show the message.
-        TRANSACTIONAL_ID => {
-            let why = "transactions need feature level 5; upgrade every server, then run `plimsoll cluster finalize`";
-            return Err((Code::TransactionalIdAuthorizationFailed, why));
-        }
-        _ => return Err((Code::InvalidRequest, "only groups and transactional ids have a coordinator")),
+    if ![GROUP, TRANSACTIONAL_ID].contains(&key_type) {
+        return Err((Code::InvalidRequest, "only groups and transactional ids have a coordinator"));
     }
     if broker.image().topic_by_name(OFFSETS_TOPIC).is_none() {
         // The first group of the cluster. Another node may create the topic at the same time.

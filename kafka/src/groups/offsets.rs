@@ -21,10 +21,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::action::Action;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::METADATA_BYTES_MAX;
 use plimsoll_proto::ids::TopicId;
-use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_spu::group::{GroupError, KAFKA_EPOCH_ZERO, KafkaMember};
 
@@ -67,7 +65,7 @@ pub(crate) async fn commit(
                         topic_id: id.topic_id.to_bytes(),
                         partition: id.index,
                         offset,
-                        leader_epoch: stored_epoch(&image, partition.committed_leader_epoch),
+                        leader_epoch: stored_epoch(partition.committed_leader_epoch),
                         committed_ms: 0,
                         metadata: metadata.to_string(),
                     });
@@ -107,9 +105,9 @@ pub(crate) async fn commit(
 }
 
 /// The leader epoch of a commit, for the store.
-pub(crate) fn stored_epoch(image: &MetadataImage, epoch: i32) -> u32 {
+pub(crate) fn stored_epoch(epoch: i32) -> u32 {
     match epoch {
-        0 if image.feature_level.has(Feature::Transactions) => KAFKA_EPOCH_ZERO,
+        0 => KAFKA_EPOCH_ZERO,
         epoch => u32::try_from(epoch).unwrap_or(0),
     }
 }

@@ -14,7 +14,6 @@ use kafka_protocol::messages::{
 use plimsoll_host::gate::Gate;
 use plimsoll_host::{Certificate, Host, Peer};
 use plimsoll_proto::access::{Access, table};
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::AccessRule;
 use uuid::Uuid;
 
@@ -188,7 +187,6 @@ fn refusals(answer: &Result<Option<ResponseKind>, String>) -> String {
 #[tokio::test]
 async fn every_api_serves_those_who_may() {
     let broker = TestBroker::start().await;
-    broker.change(|image| image.feature_level = FeatureLevel::NEWEST);
     let mut wrong = Vec::new();
     for api in APIS {
         let row = EXPECTED.iter().find(|(key, _)| *key == api.key);
@@ -218,7 +216,6 @@ async fn every_api_serves_those_who_may() {
 async fn a_transaction_needs_its_id_and_also_its_topics_and_groups() {
     use Operation::{Consume, Describe, Group, Produce};
     let broker = TestBroker::start().await;
-    broker.change(|image| image.feature_level = FeatureLevel::NEWEST);
     let find = kafka_protocol::messages::FindCoordinatorRequest::default().with_key_type(1);
     let own = |api| (api, request_for(api, 0));
     let requests = [

@@ -21,7 +21,6 @@ use kafka_protocol::messages::{
 };
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::action::Action;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::queue::{OffsetMetadata as _, first_partitions_key};
@@ -189,9 +188,7 @@ pub(crate) async fn delete(
         let (id, count) = found.unwrap_or_default();
         let topic_id = TopicId(*id.as_bytes());
         let mut partitions: Vec<_> = (0..count).map(|index| PartitionId { topic_id, index }).collect();
-        if broker.image().feature_level.has(Feature::GrowingQueues) {
-            partitions.push(first_partitions_key(topic_id));
-        }
+        partitions.push(first_partitions_key(topic_id));
         let code = match found {
             Err(code) => code.code(),
             Ok(_) => match broker.groups.forget(group, &partitions).await {

@@ -180,7 +180,7 @@ async fn job(
 ) -> Result<ProduceJob, Refused> {
     let (partition, topic, known) =
         super::find(image, topic, records.partition).map_err(|detail| Refused::ByNode(Box::new(detail)))?;
-    let rules = rules_of(&topic.config.unwrap_or_default()).at(image.feature_level);
+    let rules = rules_of(&topic.config.unwrap_or_default());
     let batch =
         seat.check(&records.batch, rules).await.map_err(|error| refused_batch(&error, &records.batch))?;
     Ok(ProduceJob {
@@ -423,7 +423,7 @@ mod tests {
         let topic = TopicInfo {
             topic_id: TOPIC_ID.to_bytes(),
             name: TOPIC.to_owned(),
-            config: settings.new_topic(1, 1, Default::default()).expect("a good topic").config,
+            config: settings.new_topic(1, 1).expect("a good topic").config,
             partitions: vec![plimsoll_proto::v1::PartitionInfo { leader: 2, ..Default::default() }],
             ..TopicInfo::default()
         };

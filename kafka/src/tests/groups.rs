@@ -1,13 +1,9 @@
 //! Groups whose members the log of offsets stores.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
-use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::ids::MetadataVersion;
-use plimsoll_proto::image::MetadataImage;
 use plimsoll_spu::group::{GroupError, JoinRequest, KafkaMember, Refusal, SyncRequest};
 
 use super::sample;
@@ -16,13 +12,6 @@ use crate::testing::{TOPIC, TestBroker};
 #[tokio::test]
 async fn a_group_outlasts_a_restart_and_one_that_is_too_large_to_store_rebalances() {
     let broker = TestBroker::start().await;
-    let image = MetadataImage::clone(&broker.broker.image());
-    let version = MetadataVersion(image.version.0 + 1);
-    broker.broker.node.control().apply_metadata(Arc::new(MetadataImage {
-        feature_level: FeatureLevel::NEWEST,
-        version,
-        ..image
-    }));
     let asked = JoinRequest {
         new_id: "m".to_owned(),
         protocol_type: "workers".to_owned(),

@@ -11,7 +11,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::records::RecordBatchDecoder;
 use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord, ProducerSequence, Sequence};
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ProducerEpoch, ProducerId};
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 
@@ -33,7 +32,6 @@ pub(super) fn abort(id: i64, epoch: i16) -> WriteTxnMarkersRequest {
 async fn node() -> TestBroker {
     let mut questions = None;
     let node = TestBroker::start_with(|node| questions = node.transactions().verifications()).await;
-    node.change(|image| image.feature_level = FeatureLevel::NEWEST);
     let mut questions = questions.expect("taken once");
     let coordinator = async move {
         while let Some(question) = questions.recv().await {

@@ -9,7 +9,6 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 };
 use kafka_protocol::messages::{self as m, ApiKey, RequestKind, ResponseKind, TransactionalId};
 use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord, ProducerSequence, Sequence};
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{ProducerEpoch, ProducerId, TopicId};
 use plimsoll_proto::v1;
@@ -84,7 +83,6 @@ fn produce((producer, epoch): Producer, sequence: i32) -> m::ProduceRequest {
 }
 
 async fn with_transactions(broker: TestBroker) -> TestBroker {
-    broker.change(|image| image.feature_level = FeatureLevel::NEWEST);
     until(&broker, async || broker.broker.transactions.list(true).await.is_ok()).await;
     broker
 }
@@ -184,12 +182,6 @@ async fn result(broker: &TestBroker) -> (Result<i64, i16>, (i64, i64, usize)) {
     until(broker, async || broker.broker.transactions.list(true).await.is_ok_and(none_is_open)).await;
     let mut wire = broker.connect();
     (wire.offset().await, wire.log().await)
-}
-
-#[tokio::test]
-async fn below_the_feature_level_a_producer_is_refused_for_good() {
-    let broker = TestBroker::start().await;
-    assert_eq!(broker.connect().code(4, init(HOUR_MS)).await, 53);
 }
 
 #[tokio::test]

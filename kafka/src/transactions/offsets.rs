@@ -76,7 +76,7 @@ fn offset_of(
         topic_id: id.topic_id.to_bytes(),
         partition: id.index,
         offset: u64::try_from(asked.committed_offset).map_err(|_| Code::InvalidRequest)?,
-        leader_epoch: stored_epoch(image, asked.committed_leader_epoch),
+        leader_epoch: stored_epoch(asked.committed_leader_epoch),
         committed_ms: 0,
         metadata: metadata.to_owned(),
     })
@@ -88,7 +88,6 @@ fn code_of(error: &GroupError) -> i16 {
         Reason::InvalidTransactionState => Code::TransactionAbortable.code(),
         // Producers retry after these, and take the usual codes for fatal.
         Reason::CoordinatorBusy | Reason::OffsetsFull => Code::CoordinatorLoadInProgress.code(),
-        Reason::FeatureDisabled => codes::transaction(detail, false),
         _ => codes::group_error(error),
     }
 }

@@ -105,7 +105,6 @@ pub(crate) fn transaction(detail: &ErrorDetail, knows_fenced: bool) -> i16 {
     let code = match detail.reason() {
         Reason::ProducerFenced if knows_fenced => Code::ProducerFenced,
         Reason::CoordinatorBusy => Code::ConcurrentTransactions,
-        Reason::FeatureDisabled => Code::TransactionalIdAuthorizationFailed,
         Reason::RecordTooLarge => Code::InvalidRequest,
         Reason::TimedOut | Reason::OffsetsFull => Code::CoordinatorNotAvailable,
         reason => codes(reason).group,

@@ -1,7 +1,6 @@
 //! Translates the topic settings and the ACLs of another cluster, as if a client had sent them. Pure.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::topic::KafkaSettings;
 use plimsoll_proto::v1::{
     Acl, AlterTopicRequest, CertificateName, CreateTopicRequest, TopicConfig, TopicDefaults, TopicInfo,
@@ -26,15 +25,11 @@ pub fn new_topic(
     partitions: u32,
     values: &KafkaSettings,
     defaults: &TopicDefaults,
-    level: FeatureLevel,
 ) -> Result<CreateTopicRequest, String> {
     let mut settings = Settings::differing_from(defaults, values).map_err(|refused| refused.message)?;
-    let config = TopicConfig {
-        partitions,
-        ..settings.for_creation(defaults, level).map_err(|refused| refused.message)?
-    };
-    let kafka_settings =
-        settings.new_topic(partitions, 1, level).map_err(|refused| refused.message)?.kafka_settings;
+    let config =
+        TopicConfig { partitions, ..settings.for_creation(defaults).map_err(|refused| refused.message)? };
+    let kafka_settings = settings.new_topic(partitions, 1).map_err(|refused| refused.message)?.kafka_settings;
     Ok(CreateTopicRequest { config: Some(config), kafka_settings, ..CreateTopicRequest::default() })
 }
 
@@ -42,14 +37,10 @@ pub fn new_topic(
 ///
 /// # Errors
 /// The reason, for people.
-pub fn change(
-    topic: &TopicInfo,
-    values: &KafkaSettings,
-    level: FeatureLevel,
-) -> Result<Option<AlterTopicRequest>, String> {
+pub fn change(topic: &TopicInfo, values: &KafkaSettings) -> Result<Option<AlterTopicRequest>, String> {
     let mut settings = Settings::of(topic);
     let request =
-        settings.adopt(values).and_then(|differ| differ.then(|| settings.change(topic, level)).transpose());
+        settings.adopt(values).and_then(|differ| differ.then(|| settings.change(topic)).transpose());
     request.map_err(|refused| refused.message)
 }
 

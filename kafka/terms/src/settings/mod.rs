@@ -9,7 +9,7 @@ pub mod catalog;
 mod tests;
 
 use kafka_protocol::ResponseError as Code;
-use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::kafka::{KafkaSetting, items, parse_limit};
@@ -149,41 +149,33 @@ impl Settings {
     }
 
     /// The configuration with which a new topic gets these settings, and the defaults of the cluster for all others.
-    pub fn for_creation(
-        &mut self,
-        defaults: &TopicDefaults,
-        level: FeatureLevel,
-    ) -> Result<TopicConfig, Refused> {
+    pub fn for_creation(&mut self, defaults: &TopicDefaults) -> Result<TopicConfig, Refused> {
         // Some settings act only together with a default, such as a local retention.
-        let inherited = defaults.fill(&mut self.asked(level)?);
+        let inherited = defaults.fill(&mut self.asked()?);
         self.inherit(&inherited);
-        self.asked(level)
+        self.asked()
     }
 
-    fn asked(&self, level: FeatureLevel) -> Result<TopicConfig, Refused> {
-        let mut config = self.checked_effect(level)?;
-        if level.has(Feature::ClusterSettings) {
-            for setting in settings::ALL.iter().filter(|setting| setting.given_in(&self.given).is_some()) {
-                setting.mark_given(&mut config);
-            }
-            if self.get("flush.messages").or(self.get("flush.ms")).is_some() {
-                FLUSH.mark_given(&mut config);
-            }
-            if self.get("message.timestamp.difference.max.ms").is_some() {
-                TIMESTAMP_AFTER_MAX.mark_given(&mut config);
-            }
-            // The controllers take it from the Kafka settings, where it may exceed the replicas.
-            config.min_in_sync = 0;
+    fn asked(&self) -> Result<TopicConfig, Refused> {
+        let mut config = self.checked_effect()?;
+        for setting in settings::ALL.iter().filter(|setting| setting.given_in(&self.given).is_some()) {
+            setting.mark_given(&mut config);
         }
+        if self.get("flush.messages").or(self.get("flush.ms")).is_some() {
+            FLUSH.mark_given(&mut config);
+        }
+        if self.get("message.timestamp.difference.max.ms").is_some() {
+            TIMESTAMP_AFTER_MAX.mark_given(&mut config);
+        }
+        // The controllers take it from the Kafka settings, where it may exceed the replicas.
+        config.min_in_sync = 0;
         Ok(config)
     }
 
     /// As [`Self::checked_effect`], with the minimum that acts with this many replicas.
-    fn effect_with(&self, replicas: u32, level: FeatureLevel) -> Result<TopicConfig, Refused> {
-        let mut config = self.checked_effect(level)?;
-        if level.has(Feature::FollowingMinimum) {
-            config.min_in_sync = config.min_in_sync.min(replicas);
-        }
+    fn effect_with(&self, replicas: u32) -> Result<TopicConfig, Refused> {
+        let mut config = self.checked_effect()?;
+        config.min_in_sync = config.min_in_sync.min(replicas);
         Ok(config)
     }
 
@@ -226,26 +218,19 @@ impl Settings {
     ///
     /// # Errors
     /// The refusal that the controllers would give.
-    pub fn new_topic(
-        self,
-        partitions: u32,
-        replicas: u32,
-        level: FeatureLevel,
-    ) -> Result<TopicInfo, Refused> {
-        let config = TopicConfig { partitions, replicas, ..self.effect_with(replicas, level)? };
+    pub fn new_topic(self, partitions: u32, replicas: u32) -> Result<TopicInfo, Refused> {
+        let config = TopicConfig { partitions, replicas, ..self.effect_with(replicas)? };
         let config = topic::with_defaults(config, replicas).map_err(|error| refusal(error, replicas))?;
-        let kafka_settings =
-            if level.has(Feature::KafkaSettings) { self.given } else { KafkaSettings::new() };
-        Ok(TopicInfo { config: Some(config), kafka_settings, ..TopicInfo::default() })
+        Ok(TopicInfo { config: Some(config), kafka_settings: self.given, ..TopicInfo::default() })
     }
 
     /// The request that gives a topic these settings. It leaves alone what Kafka's settings can't express.
     ///
     /// # Errors
     /// The refusal that the controllers would give.
-    pub fn change(self, topic: &TopicInfo, level: FeatureLevel) -> Result<AlterTopicRequest, Refused> {
+    pub fn change(self, topic: &TopicInfo) -> Result<AlterTopicRequest, Refused> {
         let config = topic.config.unwrap_or_default();
-        let (mut before, after) = (Self::of(topic).effect(), self.effect_with(config.replicas, level)?);
+        let (mut before, after) = (Self::of(topic).effect(), self.effect_with(config.replicas)?);
         before.min_in_sync = before.min_in_sync.min(config.replicas);
         let waits = compaction::awaits_policy(&config) && !self.is_policy_set;
         let deletes_evicted =
@@ -255,7 +240,7 @@ impl Settings {
             name: topic.name.clone(),
             expected: topic.config,
             deletes_evicted,
-            kafka_settings: level.has(Feature::KafkaSettings).then_some(stored),
+            kafka_settings: Some(stored),
             ..AlterTopicRequest::default()
         };
         for setting in settings::ALL.iter().filter(|setting| !(waits && **setting == CLEANUP_POLICY)) {
@@ -276,8 +261,8 @@ impl Settings {
         Ok(request)
     }
 
-    /// Checks the settings against each other and against the feature level, and returns their effect.
-    fn checked_effect(&self, level: FeatureLevel) -> Result<TopicConfig, Refused> {
+    /// Checks the settings against each other, and returns their effect.
+    fn checked_effect(&self) -> Result<TopicConfig, Refused> {
         let wrong = |why| Err(Refused::new(Code::InvalidConfig, why));
         if self.number("min.compaction.lag.ms") > self.number("max.compaction.lag.ms").or(Some(i64::MAX)) {
             return wrong("min.compaction.lag.ms must not exceed max.compaction.lag.ms");
@@ -285,21 +270,7 @@ impl Settings {
         if self.number("compression.gzip.level") == Some(0) {
             return wrong("compression.gzip.level=0 is not valid; give -1, or 1 to 9");
         }
-        let mut config = self.effect();
-        if !level.has(Feature::TimestampRules) {
-            // Earlier versions accept these limits without an effect, and report that there are none.
-            (config.timestamp_before_ms_max, config.timestamp_after_ms_max) = (0, 0);
-        }
-        if !level.has(Feature::Compaction) {
-            // Earlier versions accept the policy, and keep every record.
-            config = settings::without(Feature::Compaction, config);
-        }
-        if !level.has(Feature::TopicCompression) {
-            // Earlier versions accept the setting, and store batches as they come.
-            config = settings::without(Feature::TopicCompression, config);
-        }
-        level.allow_config(&config).map_err(|detail| *detail)?;
-        Ok(config)
+        Ok(self.effect())
     }
 
     /// The configuration that these settings ask for, with 0 for each default.

@@ -1,17 +1,13 @@
-use plimsoll_proto::feature::RAISE_COMMAND;
-
 use super::*;
 
-const NEWEST: FeatureLevel = FeatureLevel::NEWEST;
-
-fn created_at(level: FeatureLevel, given: &[(&str, &str)]) -> Result<TopicInfo, Refused> {
+fn try_create(given: &[(&str, &str)]) -> Result<TopicInfo, Refused> {
     let mut settings = Settings::default();
     given.iter().try_for_each(|(name, value)| settings.set(name, value))?;
-    settings.new_topic(1, 3, level)
+    settings.new_topic(1, 3)
 }
 
 fn created(given: &[(&str, &str)]) -> TopicInfo {
-    created_at(NEWEST, given).expect("good settings")
+    try_create(given).expect("good settings")
 }
 
 fn config(given: &[(&str, &str)]) -> TopicConfig {
@@ -27,9 +23,9 @@ fn changed(topic: &TopicInfo, edits: &[(&str, Option<&str>)]) -> TopicInfo {
             None => settings.remove(name),
         }
     }
-    let request = settings.change(topic, NEWEST).expect("a good change");
+    let request = settings.change(topic).expect("a good change");
     let config = topic::altered(&topic.config.expect("complete"), &request).expect("it was checked");
-    let kafka_settings = request.kafka_settings.expect("the level has them").wanted;
+    let kafka_settings = request.kafka_settings.expect("a change has them").wanted;
     TopicInfo { config: Some(config), kafka_settings, ..topic.clone() }
 }
 
@@ -109,7 +105,7 @@ fn wrong_values_are_refused() {
         &[("retention.ms", "-5")],
         &[("segment.bytes", "1000")],
     ] {
-        let refused = created_at(NEWEST, given).expect_err(given[0].0);
+        let refused = try_create(given).expect_err(given[0].0);
         assert_eq!(refused.code, Code::InvalidConfig.code());
         assert!(refused.message.contains(given[0].0) && refused.message.len() < 300, "{refused:?}");
     }
@@ -183,10 +179,13 @@ fn the_settings_for_cleaning_act_and_those_of_other_clients_are_reported() {
 #[test]
 fn a_topic_from_a_lower_level_is_cleaned_only_when_its_policy_is_set_again() {
     let given = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "7")];
-    for (level, lag_ms) in [(2, 0), (3, 7)] {
-        let topic = created_at(FeatureLevel::from_wire(level), &given).expect("as in earlier versions");
+    // Level 3 stored the settings beside a configuration without them. Lower levels stored none.
+    let mut stored = created(&given);
+    stored.config = stored.config.map(|config| settings::without(Feature::Compaction, config));
+    let unstored = TopicInfo { kafka_settings: KafkaSettings::new(), ..stored.clone() };
+    for (topic, lag_ms) in [(unstored, 0), (stored, 7)] {
         let topic = changed(&topic, &[("delete.retention.ms", Some("5"))]);
-        assert!(topic.config.as_ref().is_some_and(compaction::awaits_policy), "{level}");
+        assert!(topic.config.as_ref().is_some_and(compaction::awaits_policy), "{lag_ms}");
         assert!(own(&topic).contains(&"cleanup.policy=compact".to_owned()));
         let config = changed(&topic, &[("cleanup.policy", Some("compact"))]).config.expect("complete");
         assert_eq!((config.cleanup_policy(), config.min_compaction_lag_ms), (CleanupPolicy::Compact, lag_ms));
@@ -226,27 +225,6 @@ fn lists_grow_and_shrink() {
 }
 
 #[test]
-fn below_their_level_settings_are_not_stored_and_read_back_as_they_act() {
-    let level = FeatureLevel::from_wire(2);
-    let given =
-        [("flush.messages", "5"), ("delete.retention.ms", "5"), ("message.timestamp.after.max.ms", "5")];
-    let topic = created_at(level, &given).expect("as in earlier versions");
-    assert_eq!((own(&topic), topic.kafka_settings.len()), (vec!["flush.messages=1".to_owned()], 0));
-    assert_eq!(Settings::default().change(&topic, level).expect("a good change").kafka_settings, None);
-    for (level, setting) in [
-        (level, ("message.timestamp.type", "LogAppendTime")),
-        (FeatureLevel::FIRST, ("plimsoll.retention.topic.bytes", "1000")),
-    ] {
-        let mut settings = Settings::default();
-        settings.set(setting.0, setting.1).expect("valid");
-        let refusals = [settings.change(&topic, level).map(drop), created_at(level, &[setting]).map(drop)];
-        for refused in refusals.map(|refused| refused.expect_err(setting.0)) {
-            assert!(refused.code == Code::PolicyViolation.code() && refused.message.contains(RAISE_COMMAND));
-        }
-    }
-}
-
-#[test]
 fn the_settings_of_tiered_storage_take_effect() {
     let local = [("local.retention.bytes", "5000"), ("local.retention.ms", "1000")];
     let limits = |it: TopicConfig| (it.remote_storage, it.local_retention_bytes, it.local_retention_ms);
@@ -254,7 +232,7 @@ fn the_settings_of_tiered_storage_take_effect() {
     let tiered = changed(&created(&local), &[("remote.storage.enable", Some("true"))]);
     assert_eq!(tiered.config.map(limits), Some((true, 5000, 1000)));
     assert_eq!(own(&native(tiered.config.expect("complete"))), own(&tiered));
-    assert!(created_at(NEWEST, &[("cleanup.policy", "compact"), ("remote.storage.enable", "true")]).is_err());
+    assert!(try_create(&[("cleanup.policy", "compact"), ("remote.storage.enable", "true")]).is_err());
 }
 
 #[test]
@@ -263,7 +241,7 @@ fn uploads_pause_and_remote_storage_ends_only_with_the_setting_that_allows_it() 
     assert!(paused.config.is_some_and(|it| it.remote_storage && it.uploads_paused));
     let mut settings = Settings::of(&paused);
     settings.remove("remote.storage.enable");
-    assert!(settings.change(&paused, NEWEST).is_err_and(|it| it.message.contains("delete.on.disable")));
+    assert!(settings.change(&paused).is_err_and(|it| it.message.contains("delete.on.disable")));
     let off = [("remote.storage.enable", Some("false")), ("remote.log.delete.on.disable", Some("true"))];
     assert_eq!(changed(&paused, &off).config, created(&[]).config);
 }
@@ -274,7 +252,7 @@ fn inheriting(given: &[(&str, &str)]) -> TopicInfo {
     let defaults = TopicDefaults { values: values.map(|(field, value)| (field.to_owned(), value)).into() };
     let mut settings = Settings::default();
     given.iter().for_each(|(name, value)| settings.set(name, value).expect(name));
-    let mut config = settings.for_creation(&defaults, NEWEST).expect("good settings");
+    let mut config = settings.for_creation(&defaults).expect("good settings");
     let inherited = Some(defaults.fill(&mut config));
     TopicInfo { inherited, kafka_settings: settings.given, ..native(config) }
 }
@@ -300,7 +278,7 @@ fn a_default_that_another_client_turned_off_does_not_come_back() {
     topic.config.as_mut().expect("complete").retention_ms = 0;
     let shown = describe(&topic).into_iter().find(|setting| setting.name == "retention.ms");
     assert_eq!(shown.map(|setting| setting.value).as_deref(), Some("-1"));
-    let request = Settings::of(&topic).without_own().change(&topic, NEWEST).expect("a good change");
+    let request = Settings::of(&topic).without_own().change(&topic).expect("a good change");
     assert_eq!(request.retention_ms, None);
 }
 
@@ -309,5 +287,4 @@ fn a_minimum_above_the_replicas_reads_back_and_asks_for_all_of_them() {
     let topic = changed(&created(&[]), &[("min.insync.replicas", Some("4"))]);
     assert_eq!(own(&topic), ["min.insync.replicas=4"]);
     assert_eq!(topic.config.map(|config| config.min_in_sync), Some(3));
-    assert!(created_at(FeatureLevel::from_wire(9), &[("min.insync.replicas", "4")]).is_err());
 }
