@@ -39,7 +39,6 @@ const TRIMMED_BY_SHIFT: u32 = 3;
 const TRIMMED_BY_BITS: u8 = 0b111;
 /// Older builds ignore this bit, too.
 const MARKS_TRACES: u8 = 64;
-/// From feature level 2 on.
 const HAS_CUT: u8 = 128;
 /// Tag of the section with the transactions. Only a log that has had one has it.
 const TRANSACTIONS: u8 = 1;
@@ -47,7 +46,7 @@ const TRANSACTIONS: u8 = 1;
 const HAS_OLDER: u8 = 1;
 const IS_IN_TRANSACTION: u8 = 2;
 const HAS_MARKER: u8 = 4;
-/// Tag of the section on cleaning. From feature level 4 on.
+/// Tag of the section on cleaning.
 const CLEANING: u8 = 2;
 /// Number of epochs in a checkpoint that must fit without new disk space.
 const EPOCHS_SHORT: usize = 128;

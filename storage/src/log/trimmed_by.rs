@@ -16,7 +16,7 @@ pub enum TrimmedBy {
     /// Another copy starts there, usually the leader's. The checkpoint of that copy holds the original
     /// decision.
     OtherCopy,
-    /// The records are in the object store. From feature level 6 on.
+    /// The records are in the object store.
     Evicted,
 }
 

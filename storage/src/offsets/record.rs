@@ -91,14 +91,14 @@ pub enum Change {
         /// The new value.
         value: Option<GroupValue>,
     },
-    /// Stores the members of a group, until the next [`Change::Group`]. Needs feature level 3.
+    /// Stores the members of a group, until the next [`Change::Group`].
     Members {
         /// The group.
         group: String,
         /// The members, as the coordinator encodes them.
         value: Bytes,
     },
-    /// Changes a transactional id. `None` deletes it. Needs feature level 5, as do the next two. A value that is no
+    /// Changes a transactional id. `None` deletes it.  A value that is no
     /// longer than the stored one always has room.
     Transaction {
         /// The id.
@@ -140,13 +140,6 @@ pub(crate) enum Entry {
         group: String,
         offsets: Vec<(PartitionId, OffsetValue)>,
     },
-}
-
-impl Entry {
-    /// True if builds of the first feature level would ignore the record or a part of it.
-    pub(super) fn is_packed(&self) -> bool {
-        matches!(self, Self::Packed { .. } | Self::SnapshotBegins { agreed_bytes: Some(_) })
-    }
 }
 
 impl Change {
@@ -226,7 +219,8 @@ impl Change {
     }
 }
 
-/// Encodes changes as a batch, which the leader stamps later.
+/// Encodes changes in the plain format of version 0.1, which is still read.
+#[cfg(test)]
 pub(crate) fn encode(changes: &[Change], snapshot: bool, now_ms: u64) -> Result<BytesMut, BatchError> {
     let timestamp_ms = saturate::<i64>(now_ms);
     let mut builder = BatchBuilder::new(Compression::None);
@@ -242,7 +236,7 @@ pub(crate) fn encode(changes: &[Change], snapshot: bool, now_ms: u64) -> Result<
     builder.build()
 }
 
-/// As [`encode`] for a commit, in the packed format.
+/// Encodes changes as a batch, which the leader stamps later.
 pub(super) fn encode_packed(changes: &[Change], now_ms: u64) -> Result<BytesMut, BatchError> {
     let mut batch = PackedBatch::new(now_ms);
     let packs = |a: &Change, b: &Change| a.group() == b.group() && set_by(a).is_some() && set_by(b).is_some();

@@ -9,7 +9,6 @@
 //! A copy takes no snapshot that names more than the size of its file. So every copy that has the log can store all
 //! that any leader appends, without a new block.
 
-use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 
 use super::open::first_size;
@@ -78,8 +77,6 @@ pub(super) struct Snapshot {
 pub(super) struct Sizing {
     /// Size with which all copies were created. It counts until a snapshot names another one.
     first_bytes: u64,
-    /// True once the feature level of the volume allows packed records and growth.
-    grows: bool,
     wanted_bytes: u64,
     /// Size that all copies can reach, as the leader last heard.
     reach_bytes: u64,
@@ -89,11 +86,7 @@ pub(super) struct Sizing {
 
 impl Sizing {
     pub(super) fn new(first_bytes: u64) -> Self {
-        Self { first_bytes, grows: false, wanted_bytes: 0, reach_bytes: 0, asked_bytes: 0 }
-    }
-
-    pub(super) fn grows(&self) -> bool {
-        self.grows
+        Self { first_bytes, wanted_bytes: 0, reach_bytes: 0, asked_bytes: 0 }
     }
 
     /// Returns whether the store can grow to this size. If so, it will.
@@ -125,10 +118,6 @@ impl OffsetStore {
         self.sizing.first_bytes = first_size(first_bytes);
     }
 
-    pub(crate) fn set_feature_level(&mut self, level: FeatureLevel) {
-        self.sizing.grows = level.has(Feature::GrowingOffsets);
-    }
-
     /// Takes what the owner has set while a job had this store.
     pub(crate) fn take_sizing_of(&mut self, stand_in: &Self) {
         self.sizing = stand_in.sizing;
@@ -151,22 +140,21 @@ impl OffsetStore {
 
     /// Most bytes that the next snapshot takes.
     pub(super) fn live_bytes(&self) -> u64 {
-        if self.sizing.grows { self.table.packed_bytes() } else { self.table.live_bytes() }
+        self.table.packed_bytes()
     }
 
-    /// False if the batch with these records must wait for the feature level or for a growth of this copy.
+    /// False if the batch with these records must wait for a growth of this copy.
     pub(super) fn can_hold(&self, entries: &[Entry]) -> bool {
-        let is_too_small = matches!(entries.first(), Some(Entry::SnapshotBegins { agreed_bytes: Some(bytes) }) if *bytes > self.size);
-        !is_too_small && (self.sizing.grows || !entries.iter().any(Entry::is_packed))
+        !matches!(entries.first(), Some(Entry::SnapshotBegins { agreed_bytes: Some(bytes) }) if *bytes > self.size)
     }
 
     /// Figures of this copy, if it may take `free_bytes` more of a volume of `capacity_bytes`.
     pub(crate) fn room(&self, free_bytes: u64, capacity_bytes: u64) -> StoreRoom {
         let most = self.size.saturating_add(free_bytes).min(capacity_bytes / VOLUME_SHARE);
-        let reach_bytes = self.size.max(if self.sizing.grows { size_within(most) } else { 0 });
+        let reach_bytes = self.size.max(size_within(most));
         let needed_bytes = self.needed_bytes();
         let wanted_bytes = self.sizing.wanted_bytes.max(needed_bytes);
-        let shared_reach = if self.sizing.grows { self.sizing.reach_bytes } else { self.agreed_bytes() };
+        let shared_reach = self.sizing.reach_bytes;
         StoreRoom {
             is_crowded: shared_reach > 0 && self.live_bytes().saturating_mul(TIMES_THE_KEYS) > shared_reach,
             size: StoreSize { bytes: self.size, reach_bytes },
@@ -185,7 +173,7 @@ impl OffsetStore {
     /// Bytes that the file should still get.
     pub(crate) fn lacking_bytes(&self) -> u64 {
         let wanted = self.sizing.wanted_bytes.max(self.needed_bytes()).min(BYTES_MAX);
-        if self.sizing.grows { first_size(wanted).saturating_sub(self.size) } else { 0 }
+        first_size(wanted).saturating_sub(self.size)
     }
 
     /// Takes the size that the leader wants.
@@ -204,9 +192,6 @@ impl OffsetStore {
         epoch: LeaderEpoch,
         now_ms: u64,
     ) -> Result<bool, StoreFailure> {
-        if !self.sizing.grows {
-            return Ok(false);
-        }
         let needed = self.needed_bytes();
         let demand = self.live_bytes().saturating_mul(TIMES_THE_KEYS).max(self.sizing.asked_bytes);
         let reach = size_within(least.reach_bytes).max(needed);

@@ -255,12 +255,7 @@ impl OffsetStore {
                 return Err(OffsetsError::Fenced { partition: *partition }.into());
             }
         }
-        let batch = if self.sizing.grows() {
-            record::encode_packed(changes, now_ms)
-        } else {
-            record::encode(changes, false, now_ms)
-        };
-        let batch = batch.map_err(AppendError::Corrupt)?;
+        let batch = record::encode_packed(changes, now_ms).map_err(AppendError::Corrupt)?;
         let need = ring::framed(wide(batch.len()));
         self.check_limits(changes, need)?;
         let size = self.agreed_bytes();
@@ -278,11 +273,7 @@ impl OffsetStore {
     /// Checks that the keys, and a batch of `need` bytes, fit the agreed size. Otherwise asks for growth.
     fn check_limits(&mut self, changes: &[Change], need: u64) -> Result<(), OffsetsError> {
         let (size, live_bytes) = (self.agreed_bytes(), self.live_bytes());
-        let after = if self.sizing.grows() {
-            self.table.packed_bytes_after(changes)
-        } else {
-            self.table.bytes_after(changes)
-        };
+        let after = self.table.packed_bytes_after(changes);
         let for_keys = if after > live_bytes { (after + OVERHEAD_BYTES) * SNAPSHOT_SHARE } else { 0 };
         // Members and transactions leave a fifth of the room to offsets. New transactional ids leave a third, so that
         // the known ids can still begin transactions.
@@ -310,18 +301,14 @@ impl OffsetStore {
         self.snapshots.last().filter(|snapshot| snapshot.base > self.log_start)
     }
 
-    /// Appends a snapshot. If it is packed, it tells the size that all copies need from then on.
+    /// Appends a snapshot. It tells the size that all copies need from then on.
     pub(super) fn append_snapshot(
         &mut self,
         agreed_bytes: u64,
         epoch: LeaderEpoch,
         now_ms: u64,
     ) -> Result<(), StoreFailure> {
-        let snapshot = if self.sizing.grows() {
-            record::encode_packed_snapshot(&self.table, agreed_bytes, now_ms)
-        } else {
-            record::encode(&self.table.changes(), true, now_ms)
-        };
+        let snapshot = record::encode_packed_snapshot(&self.table, agreed_bytes, now_ms);
         self.append_as_leader(snapshot.map_err(AppendError::Corrupt)?, epoch)?;
         self.snapshot_due = false;
         Ok(())

@@ -61,12 +61,10 @@ pub type StoredTransactions = Arc<BTreeMap<String, Bytes>>;
 pub struct OffsetsTable {
     groups: BTreeMap<String, Arc<GroupOffsets>>,
     transactions: StoredTransactions,
-    /// The part of both sizes that the transactional ids take.
+    /// The part of the size that the transactional ids take.
     transaction_bytes: u64,
     keys: usize,
     /// Most bytes that a snapshot of this table can take.
-    live_bytes: u64,
-    /// The same in the packed format.
     packed_bytes: u64,
 }
 
@@ -101,45 +99,7 @@ impl OffsetsTable {
         self.keys
     }
 
-    /// Most bytes that a snapshot of this table can take in the plain format.
-    pub fn live_bytes(&self) -> u64 {
-        self.live_bytes
-    }
-
-    /// Most bytes that a snapshot can take after these changes. Changing an existing key adds nothing, unless its
-    /// metadata becomes much longer.
-    pub(crate) fn bytes_after(&self, changes: &[Change]) -> u64 {
-        let mut added: BTreeMap<(&str, Option<PartitionId>), u64> = BTreeMap::new();
-        let mut for_others = 0;
-        for change in lasting(changes) {
-            let (key, bytes) = match change {
-                Change::Members { .. }
-                | Change::Transaction { .. }
-                | Change::Pending { .. }
-                | Change::End { .. } => {
-                    for_others += self.growth(change);
-                    continue;
-                }
-                Change::Offset { group, partition, value } => {
-                    let bytes = value.as_ref().map(|value| match self.offset(group, partition) {
-                        Some(kept) => metadata_bytes(value).saturating_sub(metadata_bytes(kept)),
-                        None => offset_bytes(group) + metadata_bytes(value),
-                    });
-                    ((group.as_str(), Some(*partition)), bytes)
-                }
-                Change::Group { group, value } => {
-                    let is_new = self.group(group).is_none_or(|kept| kept.group.is_none());
-                    ((group.as_str(), None), value.filter(|_| is_new).map(|_| change.bytes_max()))
-                }
-            };
-            if let Some(bytes) = bytes {
-                added.insert(key, bytes);
-            }
-        }
-        self.live_bytes.saturating_add(added.values().sum()).saturating_add(for_others)
-    }
-
-    /// Bytes that a change adds, for the changes that take the same in both formats.
+    /// Bytes that a change adds, for the changes that are not packed.
     fn growth(&self, change: &Change) -> u64 {
         let kept = self.group(change.group());
         let (before, after) = match change {
@@ -161,12 +121,13 @@ impl OffsetsTable {
         after.saturating_sub(before)
     }
 
-    /// As [`Self::live_bytes`], in the packed format.
+    /// Most bytes that a snapshot of this table can take.
     pub(super) fn packed_bytes(&self) -> u64 {
         self.packed_bytes
     }
 
-    /// As [`Self::bytes_after`], in the packed format.
+    /// Most bytes that a snapshot can take after these changes. Changing an existing key adds nothing, unless its
+    /// metadata becomes much longer.
     pub(super) fn packed_bytes_after(&self, changes: &[Change]) -> u64 {
         let (mut groups, mut topics) = (BTreeSet::new(), BTreeSet::new());
         let mut bytes = self.packed_bytes;
@@ -266,9 +227,7 @@ impl OffsetsTable {
         Arc::make_mut(&mut self.transactions).extend(value.map(|value| (id, value)));
     }
 
-    /// Counts bytes that are the same in both formats.
     fn count(&mut self, added: u64, removed: u64) {
-        self.live_bytes = self.live_bytes + added - removed;
         self.packed_bytes = self.packed_bytes + added - removed;
     }
 
@@ -277,7 +236,7 @@ impl OffsetsTable {
         group: String,
         changes: impl IntoIterator<Item = (PartitionId, Option<OffsetValue>)>,
     ) {
-        let (plain_bytes, record_bytes) = (offset_bytes(&group), packed::group_bytes(&group));
+        let record_bytes = packed::group_bytes(&group);
         let mut shared = self.groups.remove(&group).unwrap_or_default();
         let kept = Arc::make_mut(&mut shared);
         let record = |kept: &GroupOffsets| u64::from(!kept.offsets.is_empty()) * record_bytes;
@@ -289,7 +248,6 @@ impl OffsetsTable {
             let before = match value {
                 Some(value) => {
                     self.keys += 1;
-                    self.live_bytes += plain_bytes + metadata_bytes(&value);
                     self.packed_bytes += packed::OFFSET_BYTES + metadata_bytes(&value);
                     kept.offsets.insert(partition, value)
                 }
@@ -297,7 +255,6 @@ impl OffsetsTable {
             };
             if let Some(before) = before {
                 self.keys -= 1;
-                self.live_bytes -= plain_bytes + metadata_bytes(&before);
                 self.packed_bytes -= packed::OFFSET_BYTES + metadata_bytes(&before);
             }
             self.packed_bytes += topic(kept);
@@ -333,6 +290,7 @@ impl OffsetsTable {
     }
 
     /// All keys with their values, in order.
+    #[cfg(test)]
     pub(crate) fn changes(&self) -> Vec<Change> {
         let mut all = Vec::with_capacity(self.keys);
         for (group, kept) in &self.groups {
@@ -387,20 +345,6 @@ pub(super) fn metadata_bytes(value: &OffsetValue) -> u64 {
     saturate::<u64>(bytes.next_multiple_of(METADATA_STEP))
 }
 
-/// Size of an offset without its metadata.
-fn offset_bytes(group: &str) -> u64 {
-    use plimsoll_proto::ids::{LeaderEpoch, Offset};
-    let partition = PartitionId { topic_id: TopicId([0; 16]), index: 0 };
-    let value = OffsetValue {
-        offset: Offset::ZERO,
-        leader_epoch: LeaderEpoch(0),
-        owner_epoch: 0,
-        committed_ms: 0,
-        metadata: String::new(),
-    };
-    Change::Offset { group: group.to_owned(), partition, value: Some(value) }.bytes_max()
-}
-
 fn group_bytes(group: &str) -> u64 {
     let value = GroupValue { has_members: false, changed_ms: 0, session_ms: 0 };
     Change::Group { group: group.to_owned(), value: Some(value) }.bytes_max()
@@ -445,13 +389,16 @@ mod tests {
         };
         let mut table = OffsetsTable::default();
         table.apply(Entry::Change(with("")));
-        let empty = table.live_bytes();
+        let empty = table.packed_bytes();
         for (length, counted) in [(4, 64), (64, 64), (65, 128), (0, 0), (4096, 4096)] {
             let change = [with(&"m".repeat(length))];
-            assert_eq!(table.bytes_after(&change), table.live_bytes().max(empty + counted), "{length}");
-            assert!(change[0].bytes_max() <= empty + counted, "{length}");
+            assert_eq!(
+                table.packed_bytes_after(&change),
+                table.packed_bytes().max(empty + counted),
+                "{length}"
+            );
             change.into_iter().for_each(|change| table.apply(Entry::Change(change)));
-            assert_eq!(table.live_bytes(), empty + counted, "{length}");
+            assert_eq!(table.packed_bytes(), empty + counted, "{length}");
         }
     }
 
@@ -464,10 +411,10 @@ mod tests {
             }
         }
         assert_eq!(table.keys(), 3);
-        let bytes = table.live_bytes();
-        assert_eq!(table.bytes_after(&[set("g", 0, 7), set("g", 1, 7)]), bytes);
+        let bytes = table.packed_bytes();
+        assert_eq!(table.packed_bytes_after(&[set("g", 0, 7), set("g", 1, 7)]), bytes);
         let added = [set("g", 9, 7), set("g", 9, 8)];
-        assert_eq!(table.bytes_after(&added), bytes + added[0].bytes_max());
+        assert_eq!(table.packed_bytes_after(&added), bytes + 2 * packed::OFFSET_BYTES);
         let copy = table.changes().into_iter().fold(OffsetsTable::default(), |mut copy, change| {
             copy.apply(Entry::Change(change));
             copy

@@ -350,6 +350,9 @@ fn a_lost_checkpoint_loses_no_commit() {
             assert!(log.log_start <= before.log_start && log.log_end == before.log_end, "{what}: {log:?}");
             // Nothing tells whether the log went further, so other replicas lead while they can.
             assert!(log.damaged && report.damaged.len() == 1, "{what}: {report:?}");
+            // The log may begin at an older snapshot again. A leader trims it once the newer one is committed.
+            volume.set_high_watermark(&AREA, log.log_end);
+            volume.settle_offsets(&AREA).unwrap();
             for to in 1..=1000 {
                 promises
                     .commit(&mut volume, 0, 1_000_000 + to)

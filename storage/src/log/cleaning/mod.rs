@@ -34,7 +34,7 @@ use plimsoll_proto::ids::Offset;
 
 pub use self::audit::CleaningViolation;
 
-/// The settings of a compacted log. Pressure never trims such a log. It is cleaned once its volume has the feature level.
+/// The settings of a compacted log. Pressure never trims such a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleaningPolicy {
     /// True if the limits of age and size apply, too. Default false.
@@ -103,7 +103,7 @@ pub struct CleaningView {
 /// Something that holds cleaning back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CleaningHold {
-    /// The volume lacks the feature level.
+    /// The log has not got its settings in this run yet.
     Off,
     /// The cluster time is not known yet.
     Clock,

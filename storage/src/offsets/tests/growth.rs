@@ -1,7 +1,5 @@
 //! Stores that grow: how far, on full disks, with copies of other sizes, and with a failure at each call.
 
-use plimsoll_proto::feature::FeatureLevel;
-
 use super::*;
 use crate::fs::{Disk, OpenMode};
 use crate::offsets::{StoreRoom, StoreSize};
@@ -10,7 +8,7 @@ use crate::space::Observation;
 const FIRST_BYTES: u64 = 64 << 10;
 const NOW: Duration = Duration::from_millis(1);
 
-/// A copy of the store in a cluster of the newest feature level.
+/// A copy of the store .
 struct Replica {
     memory: MemoryDisk,
     volume: Driver,
@@ -26,7 +24,6 @@ impl Replica {
         let (mut volume, report) = open(disk);
         assert!(report.damaged.is_empty() && report.failed.is_empty(), "{report:?}");
         create(&mut volume);
-        volume.raise_feature_level(FeatureLevel::NEWEST).unwrap();
         let mut copy = Self { memory, volume };
         copy.sample();
         copy
@@ -175,22 +172,20 @@ fn a_small_copy_takes_no_record_of_a_grown_log_before_it_has_grown() {
     assert_eq!(leader.volume.offsets(&AREA), follower.volume.offsets(&AREA));
 }
 
+/// Appends changes in the plain format, as version 0.1 wrote them.
+fn append_plain(copy: &mut Replica, changes: &[Change]) {
+    let mut batch = crate::offsets::record::encode(changes, false, WALL_MS).unwrap();
+    let base = copy.volume.log(&AREA).unwrap().log_end;
+    plimsoll_proto::batch::stamp(&mut batch, base, LeaderEpoch(1)).unwrap();
+    copy.volume.append_as_follower(&AREA, batch.freeze(), Duration::ZERO, 1).unwrap();
+    let end = copy.volume.sync(&AREA).unwrap();
+    copy.volume.set_high_watermark(&AREA, end);
+}
+
 #[test]
-fn an_area_of_an_earlier_build_grows_after_the_level_is_raised() {
-    let memory = MemoryDisk::new(MemoryDiskSettings::plain(16 << 20));
-    let (mut volume, _) = open(Arc::new(memory.clone()));
-    create(&mut volume);
-    let mut old = Replica { memory, volume };
-    old.sample();
-    let before = add_until_full(&mut old, None);
-    assert_eq!(old.room().size, StoreSize { bytes: FIRST_BYTES, reach_bytes: FIRST_BYTES });
-    let log = old.volume.log(&AREA).unwrap();
-    let batches = old.volume.read(&AREA, log.log_start, log.log_end, usize::MAX).unwrap();
-    for batch in plimsoll_proto::batch::iter_batches(&batches) {
-        assert!(
-            !crate::offsets::record::decode(&batch.unwrap().1).unwrap().iter().any(|entry| entry.is_packed())
-        );
-    }
+fn an_area_in_the_plain_format_keeps_its_offsets_and_grows() {
+    let (mut old, before) = (Replica::new(16 << 20), 2);
+    (0..before).for_each(|group| append_plain(&mut old, &all(group, 1)));
     let mut raised = old.restart(None);
     assert!((0..before).all(|group| stored(&raised, group) == Some(1)));
     assert_eq!(add_until_full(&mut raised, None), 138);
@@ -202,7 +197,8 @@ fn a_frame_that_ends_with_the_file_is_trimmed_before_the_file_grows() {
     let (mut volume, _) = open(Arc::new(memory.clone()));
     create(&mut volume);
     let mut old = Replica { memory: memory.clone(), volume };
-    let groups = add_until_full(&mut old, None);
+    let groups = 2;
+    (0..groups).for_each(|group| append_plain(&mut old, &all(group, 1)));
     old.volume.close(WALL_MS).unwrap();
     // Cuts the file behind a frame at the end of a block, as if an earlier build had filled the ring exactly.
     let file = memory.open(&format!("partitions/{AREA}/offsets-area"), OpenMode::Write).unwrap();
@@ -212,8 +208,7 @@ fn a_frame_that_ends_with_the_file_is_trimmed_before_the_file_grows() {
     let note = |name: String| [Change::Group { group: name, value: None }];
     while !used(&old).is_multiple_of(4096) {
         let length = usize::try_from(4096 - used(&old) % 4096).unwrap();
-        old.commit(&note("n".repeat(if length < 400 { length.saturating_sub(84) } else { 200 })), None)
-            .unwrap();
+        append_plain(&mut old, &note("n".repeat(if length < 400 { length.saturating_sub(84) } else { 200 })));
     }
     let end = used(&old);
     assert_eq!(old.volume.log(&AREA).unwrap().log_start, Offset::ZERO);

@@ -49,7 +49,6 @@ fn a_full_store_refuses_new_ids_then_new_transactions_but_no_ending() {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(8 << 20));
     let (mut volume, _) = open(Arc::new(memory.clone()));
     create(&mut volume);
-    volume.raise_feature_level(plimsoll_proto::feature::FeatureLevel::NEWEST).unwrap();
     let mut commit = |change: Change| {
         let done =
             volume.offset_stores_mut().commit(&AREA, &[change], LeaderEpoch(1), Duration::ZERO, 1).map(drop);
@@ -87,7 +86,6 @@ fn a_full_store_deletes_pending_offsets_and_a_restart_does_not_bring_them_back()
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(8 << 20));
     let (mut volume, _) = open(Arc::new(memory.clone()));
     create(&mut volume);
-    volume.raise_feature_level(plimsoll_proto::feature::FeatureLevel::NEWEST).unwrap();
     let (a, b) = (transaction(1, 1), transaction(2, 1));
     let writes = [set("group", 0, 3), pending(a, 0..10, 7), pending(b, 0..2, 8)];
     volume.offset_stores_mut().commit(&AREA, &writes, LeaderEpoch(1), Duration::ZERO, 1).unwrap();

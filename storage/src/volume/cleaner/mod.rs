@@ -10,7 +10,6 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::PartitionId;
 
 use super::Volume;
@@ -108,7 +107,7 @@ impl Cleaner {
         if let Some((partition, pass)) = ready {
             return self.continue_run(Box::new(Run::new(partition, pass, workspace, logs)), logs, cx);
         }
-        if is_time && now >= self.tend_at && cx.run.feature_level().has(Feature::Compaction) {
+        if is_time && now >= self.tend_at {
             let is_needed = logs.entries().any(|entry| matches!(schedule::policy(entry, cx), Some(Ok(_))));
             let is_plain = |entry: &Entry| entry.is_configured() && entry.log().settings().cleaning.is_none();
             let is_missing = is_needed && !workspace.is_ready() && cx.space.level() < DiskLevel::ReadOnly;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::Offset;
 
 use crate::log::cleaning::outlook::{self, Outlook, Urge};
@@ -128,7 +127,7 @@ fn urge(cx: &Context) -> Urge {
 /// Returns the policy of a log that may be cleaned now, or else the reason. `None` for a log without a policy.
 pub(super) fn policy(entry: &Entry, cx: &Context) -> Option<Result<CleaningPolicy, CleaningHold>> {
     let policy = entry.log().settings().cleaning?;
-    Some(if !entry.is_configured() || !cx.run.feature_level().has(Feature::Compaction) {
+    Some(if !entry.is_configured() {
         Err(CleaningHold::Off)
     } else if !cx.time.knows_cluster_time() {
         Err(CleaningHold::Clock)

@@ -40,7 +40,7 @@ impl Cuts {
         cx: &mut Context,
     ) {
         self.waiting.clear();
-        let Some(fit) = Limits::of(cx).fit() else { return };
+        let fit = Limits::of(cx).fit();
         let mut due: Vec<(u64, PartitionId)> = scope
             .iter()
             .filter_map(|id| Some((id, logs.get(id)?)))
@@ -61,7 +61,7 @@ impl Cuts {
     }
 
     fn begin_searches(&mut self, logs: &mut Logs, cx: &mut Context) {
-        let Some(fit) = Limits::of(cx).fit() else { return };
+        let fit = Limits::of(cx).fit();
         while self.in_flight < SEARCHES_MAX
             && let Some(Waiting { partition, replicated_to }) = self.waiting.pop()
         {

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::TRIMS_A_TICK;
@@ -92,7 +91,7 @@ impl Evictions {
     /// Evicts the segments beyond the local limits, and then the oldest ones until the volume has its room and `want` is
     /// freed. Returns the number of evicted sealed segments.
     pub(super) fn run(&mut self, logs: &mut Logs, want: Want, cx: &mut Context) -> usize {
-        if self.tiered.is_empty() || !cx.run.feature_level().has(Feature::ObjectStore) {
+        if self.tiered.is_empty() {
             return 0;
         }
         let want =

@@ -1,7 +1,6 @@
 //! Compares logs with their limits of size and age.
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::feature::Feature;
 
 use crate::log::Fit;
 use crate::volume::context::Context;
@@ -10,8 +9,8 @@ use crate::volume::logs::{Entry, Logs};
 /// The meaning of the limits at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// The precision of size limits. `None` while the feature level allows no cuts.
-    fit: Option<Fit>,
+    /// The precision of size limits.
+    fit: Fit,
     now_ms: u64,
 }
 
@@ -24,10 +23,10 @@ impl Limits {
             free if free < cx.space.marks().close_fit_bytes() => Fit::Close,
             _ => Fit::Loose,
         };
-        Self { fit: cx.run.feature_level().has(Feature::CutSegments).then_some(fit), now_ms: cx.time.ms() }
+        Self { fit, now_ms: cx.time.ms() }
     }
 
-    pub(super) fn fit(self) -> Option<Fit> {
+    pub(super) fn fit(self) -> Fit {
         self.fit
     }
 
@@ -37,16 +36,15 @@ impl Limits {
         entry.is_configured()
             && (log.overrun().has_segment_to_delete(self.now_ms)
                 || log.must_free_cut()
-                || self.fit.is_some_and(|fit| log.wants_cut(fit)))
+                || log.wants_cut(self.fit))
     }
 
     /// Bytes that cuts will free when the whole segments beyond the size limits are gone. An estimate: a cut takes
     /// whole batches.
     pub(super) fn bytes_to_cut(self, logs: &Logs) -> u64 {
-        let Some(fit) = self.fit else { return 0 };
         logs.entries()
             .filter(|entry| self.are_passed_by(entry))
-            .filter_map(|entry| entry.log().overrun().bytes_to_cut(fit))
+            .filter_map(|entry| entry.log().overrun().bytes_to_cut(self.fit))
             .sum()
     }
 

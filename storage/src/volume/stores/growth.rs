@@ -91,7 +91,6 @@ pub(crate) fn grow(stores: &mut OffsetStores, cx: &mut Context) {
 /// Returns the bytes that a new job adds.
 fn extend(Entry { store, growth, .. }: &mut Entry, spare_bytes: u64, cx: &mut Context) -> u64 {
     let Some(store) = store.get_mut() else { return 0 };
-    store.set_feature_level(cx.run.feature_level());
     let (lacking, now) = (store.lacking_bytes(), cx.time.now());
     if lacking == 0 || lacking > spare_bytes || growth.bytes_in_flight() > 0 || growth.is_refused(now) {
         return 0;

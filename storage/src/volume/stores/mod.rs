@@ -66,9 +66,7 @@ impl OffsetStores {
         cx: &mut Context,
     ) -> Option<&mut OffsetStore> {
         self.take_back(partition, cx);
-        let store = self.0.get_mut(partition)?.store.get_mut()?;
-        store.set_feature_level(cx.run.feature_level());
-        Some(store)
+        self.0.get_mut(partition)?.store.get_mut()
     }
 
     pub(crate) fn take_back(&mut self, partition: &PartitionId, cx: &mut Context) {

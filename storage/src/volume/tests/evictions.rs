@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::LeaderEpoch;
 
 use super::world::*;
@@ -21,7 +20,6 @@ const RECORDS: u64 = 4000;
 fn filled(tiering: Tiering) -> (MemoryDisk, Driver) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(32 << 20));
     let (mut volume, _) = open(shared(&disk), APPENDED);
-    volume.raise_feature_level(FeatureLevel::NEWEST).unwrap();
     let trims =
         LogSettings { on_pressure: OnPressure::Trim, min_retention: Duration::ZERO, ..small_segments() };
     for (index, settings) in [(0, small_segments()), (1, trims)] {

@@ -19,6 +19,7 @@ fn helped(settings: LogSettings) -> (MemoryDisk, Driver) {
     let (mut volume, _) = open(shared(&disk), S);
     volume.set_order(JobOrder::ByOwner);
     volume.create_partition(partition(0), settings, S).unwrap();
+    super::soon::end_first_clean(&mut volume);
     (disk, volume)
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::LeaderEpoch;
 
 use super::worker::*;
@@ -24,8 +23,8 @@ fn disk() -> MemoryDisk {
 }
 
 /// Logs without a limit. Their segments hold a little over 100 records.
-fn filled(level: FeatureLevel, logs: u32, records: u32) -> Worker {
-    let mut worker = Worker::start_at(level, &disk(), TICK, logs, &LogSettings::default());
+fn filled(logs: u32, records: u32) -> Worker {
+    let mut worker = Worker::start(&disk(), TICK, logs, &LogSettings::default());
     let batch = batch_of(1, RECORD);
     for _ in 0..records {
         (0..logs).for_each(|index| worker.produce(index, &batch).unwrap());
@@ -57,17 +56,15 @@ fn assert_whole(disk: &MemoryDisk, volume: &mut Driver, what: &str) {
 }
 
 #[test]
-fn a_log_keeps_its_limit_and_a_sixteenth_more_at_any_feature_level() {
-    for level in [FeatureLevel::FIRST, FeatureLevel::NEWEST] {
-        let limit = 5 * MIB;
-        let mut worker = Worker::start_at(level, &disk(), TICK, 1, &limited(limit));
-        let batch = batch_of(1, 50_000);
-        for count in 1..200 {
-            worker.produce(0, &batch).unwrap();
-            worker.ticks(1);
-            let (bytes, least) = (worker.log(0).bytes, limit.min(count * batch.size()));
-            assert!((least..=limit + limit / 16).contains(&bytes), "{bytes} after {count} batches");
-        }
+fn a_log_keeps_its_limit_and_a_sixteenth_more() {
+    let limit = 5 * MIB;
+    let mut worker = Worker::start(&disk(), TICK, 1, &limited(limit));
+    let batch = batch_of(1, 50_000);
+    for count in 1..200 {
+        worker.produce(0, &batch).unwrap();
+        worker.ticks(1);
+        let (bytes, least) = (worker.log(0).bytes, limit.min(count * batch.size()));
+        assert!((least..=limit + limit / 16).contains(&bytes), "{bytes} after {count} batches");
     }
 }
 
@@ -75,7 +72,7 @@ fn a_log_keeps_its_limit_and_a_sixteenth_more_at_any_feature_level() {
 fn a_lowered_limit_frees_parts_of_segments_at_no_bytes_and_no_inodes() {
     // The limit ends in the active segment, in a sealed one, and in the only one.
     for records in [180, 107, 90] {
-        let mut worker = filled(FeatureLevel::NEWEST, 8, records);
+        let mut worker = filled(8, records);
         worker.ticks(1);
         worker.disk.set_greedy(true);
         worker.ticks(5);
@@ -100,7 +97,7 @@ fn a_lowered_limit_frees_parts_of_segments_at_no_bytes_and_no_inodes() {
 
 #[test]
 fn a_cut_segment_takes_appends_truncations_and_further_cuts() {
-    let mut worker = filled(FeatureLevel::NEWEST, 1, 60);
+    let mut worker = filled(1, 60);
     worker.configure(&limited(LIMIT));
     worker.ticks(1);
     assert_eq!((worker.log(0).log_start, worker.log(0).segments), (offset(50), 1));
@@ -114,17 +111,6 @@ fn a_cut_segment_takes_appends_truncations_and_further_cuts() {
     worker.volume.truncate_tail(&partition(0), offset(0)).unwrap();
     worker.produce(0, &batch_of(1, RECORD)).unwrap();
     assert_eq!(read_all(&mut worker.volume, &partition(0), None).len(), 1);
-}
-
-#[test]
-fn no_segment_is_cut_before_the_feature_level_allows_it() {
-    let mut worker = filled(FeatureLevel::FIRST, 1, 90);
-    worker.configure(&limited(LIMIT));
-    worker.ticks(3);
-    assert_eq!(worker.log(0).log_start, offset(0));
-    worker.volume.raise_feature_level(FeatureLevel::NEWEST).unwrap();
-    worker.ticks(2);
-    assert_eq!(worker.log(0).log_start, offset(80));
 }
 
 #[test]
@@ -155,7 +141,7 @@ fn a_cut_leaves_records_that_are_not_committed_or_not_replicated() {
 #[test]
 fn the_less_room_a_volume_has_the_closer_a_log_keeps_to_its_limit() {
     for (free_percent, kept) in [(27, 20), (23, 10), (13, 9)] {
-        let mut worker = filled(FeatureLevel::NEWEST, 1, 20);
+        let mut worker = filled(1, 20);
         worker.configure(&limited(LIMIT));
         worker.disk.take_bytes(worker.disk.available_bytes() - 32 * MIB / 100 * free_percent);
         worker.ticks(5);
@@ -195,7 +181,7 @@ fn a_crash_at_any_call_of_a_cut_leaves_the_records_within_the_limit() {
     for (records, loss) in [90, 107].into_iter().flat_map(|records| losses.map(|loss| (records, loss))) {
         for call in 1.. {
             let what = format!("{records} records, call {call}, {loss:?}");
-            let Worker { disk, volume, now, .. } = filled(FeatureLevel::NEWEST, 1, records);
+            let Worker { disk, volume, now, .. } = filled(1, records);
             volume.close(ms_at(now)).unwrap();
             let (faulty, faults) = FaultyDisk::new(shared(&disk));
             let (mut volume, _) = open(Arc::new(faulty), now);
@@ -226,7 +212,7 @@ fn a_crash_at_any_call_of_a_cut_leaves_the_records_within_the_limit() {
 #[test]
 fn a_power_loss_may_take_the_unsynced_rest_of_a_cut_segment() {
     for seed in 0..20 {
-        let mut worker = filled(FeatureLevel::NEWEST, 1, 90);
+        let mut worker = filled(1, 90);
         worker.configure(&limited(LIMIT));
         worker.ticks(1);
         let Worker { disk, volume, .. } = worker;

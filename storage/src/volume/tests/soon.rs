@@ -27,8 +27,15 @@ pub(super) fn busy(logs: impl IntoIterator<Item = u32>) -> (MemoryDisk, Driver) 
     for index in logs.into_iter().chain([BUSY]) {
         volume.create_partition(partition(index), settings_of(index), S).unwrap();
     }
+    end_first_clean(&mut volume);
     append(&mut volume, BUSY, 1);
     (disk, volume)
+}
+
+/// Runs the job with which a volume looks for the files of an earlier cleaning, so that tests see only their own jobs.
+pub(super) fn end_first_clean(volume: &mut Driver) {
+    volume.call(|volume| volume.cleaner.go_on(&mut volume.partitions.logs, &mut volume.cx));
+    finish(volume);
 }
 
 /// Returns the new end of the log.

@@ -376,7 +376,6 @@ fn age_size_and_pressure_pass_an_open_transaction_and_it_still_ends_on_a_full_di
         ),
     ] {
         let mut replica = Replica::new();
-        replica.volume.raise_feature_level(plimsoll_proto::feature::FeatureLevel::NEWEST).unwrap();
         for at in 0..30 {
             if at == 15 {
                 send(&mut replica.volume, 1, b"open").unwrap();

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use plimsoll_proto::batch::CheckedBatch;
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::LeaderEpoch;
 
 use super::world::*;
@@ -39,24 +38,12 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Opens the volume on `disk`, and gives `logs` logs these settings.
-    pub(super) fn start(disk: &MemoryDisk, now: Duration, logs: u32, settings: &LogSettings) -> Self {
-        Self::start_at(FeatureLevel::NEWEST, disk, now, logs, settings)
-    }
-
-    pub(super) fn start_at(
-        level: FeatureLevel,
-        disk: &MemoryDisk,
-        now: Duration,
-        logs: u32,
-        log: &LogSettings,
-    ) -> Self {
+    pub(super) fn start(disk: &MemoryDisk, now: Duration, logs: u32, log: &LogSettings) -> Self {
         let (mut volume, report) = Driver::open(shared(disk), settings(), now, ms_at(now)).unwrap();
         for index in 0..logs {
             volume.create_partition(partition(index), log.clone(), now).unwrap();
         }
         volume.tick(now, ms_at(now), &ReplicaGuards::new());
-        volume.raise_feature_level(level).unwrap();
-        assert_eq!(volume.feature_level(), level);
         volume.set_order(JobOrder::ByOwner);
         Self {
             disk: disk.clone(),

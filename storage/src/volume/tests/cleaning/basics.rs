@@ -51,23 +51,13 @@ fn reads_and_searches_go_on_behind_removed_records() {
 }
 
 #[test]
-fn a_log_keeps_its_bytes_without_the_policy_or_the_feature_level() {
-    for (cleaning, hold) in [(None, None), (Some(policy()), Some(CleaningHold::Off))] {
-        let (mut log, mut history) = (Replica::new(LogSettings { cleaning, ..lazy() }), History::default());
-        if hold.is_some() {
-            log.memory = MemoryDisk::new(MemoryDiskSettings::plain(64 * MIB));
-            (log.volume, _) = crate::volume::tests::opened(&log.memory);
-            log.volume.create_partition(LOG, lazy(), SECOND).unwrap();
-            log.now = SECOND;
-        }
-        log.write(&mut history, few_keys(400));
-        log.clean(Offset::MAX);
-        assert_eq!((log.records().len(), log.volume.cleaning(&LOG).and_then(|view| view.hold)), (400, hold));
-        assert!(
-            log.volume.partitions.logs.get(&LOG).unwrap().log().cleaning().progress() == Default::default()
-        );
-        assert!(log.memory.list("reserve").unwrap().iter().all(|entry| entry.name.starts_with("spare-")));
-    }
+fn a_log_keeps_its_bytes_without_the_policy() {
+    let (mut log, mut history) = (Replica::new(LogSettings { cleaning: None, ..lazy() }), History::default());
+    log.write(&mut history, few_keys(400));
+    log.clean(Offset::MAX);
+    assert_eq!((log.records().len(), log.volume.cleaning(&LOG).and_then(|view| view.hold)), (400, None));
+    assert!(log.volume.partitions.logs.get(&LOG).unwrap().log().cleaning().progress() == Default::default());
+    assert!(log.memory.list("reserve").unwrap().iter().all(|entry| entry.name.starts_with("spare-")));
 }
 
 #[test]

@@ -17,7 +17,6 @@ use plimsoll_proto::batch::{
     BatchBuilder, BatchHeader, Compression, Decision, Limits, Marker, NewRecord, ProducerSequence, Record,
     Sequence, iter_batches, records,
 };
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 
 use super::world::{WALL_MS, offset, settings, shared};
@@ -153,7 +152,6 @@ impl Replica {
         let disk: SharedDisk = Arc::new(disk);
         let (mut volume, _) =
             Driver::open(Arc::clone(&disk), of_volume.clone(), Duration::ZERO, WALL_MS).unwrap();
-        volume.raise_feature_level(Feature::Compaction.level()).unwrap();
         volume.create_partition(LOG, of_log.clone(), Duration::ZERO).unwrap();
         Self {
             memory,
