@@ -181,9 +181,9 @@ impl Manifest {
 
     /// Takes out the last objects if they fill a page. The oldest ones stay, because expiry would open their page at once.
     /// With `nests`, pages fill further pages, so the manifest grows only with the logarithm of the objects.
-    pub(crate) fn take_page(&mut self, nests: bool) -> Option<Self> {
+    pub(crate) fn take_page(&mut self) -> Option<Self> {
         let first = self.entries.len().checked_sub(PAGE_OBJECTS).filter(|first| *first >= PAGE_OBJECTS)?;
-        let height = if nests { self.entries.last()?.height() } else { 0 };
+        let height = self.entries.last()?.height();
         let is_full = self.entries[first..].iter().all(|entry| entry.height() <= height);
         is_full.then(|| Self::of(self.entries.split_off(first)))
     }

@@ -64,7 +64,6 @@ impl Iterator for Chunk {
 const LIMITS: Limits = Limits {
     batch_bytes_max: 64 << 20,
     plain_bytes_max: 256 << 20,
-    ratio_max: usize::MAX,
     from_client: false,
     // The decoder reads the records right afterwards.
     check_records: false,

@@ -84,7 +84,7 @@ pub fn records(batch: &Bytes, limits: &Limits) -> Result<Records, BatchError> {
     let body = batch.slice(HEADER_BYTES..header.size_bytes);
     let plain = match header.compression {
         Compression::None => body,
-        packed => Bytes::from(codec::decompress(packed, &body, limits.plain_bytes_max(body.len()))?),
+        packed => Bytes::from(codec::decompress(packed, &body, limits.plain_bytes_max)?),
     };
     check_count(&header, &plain)?;
     Ok(Records { header, plain, next: 0, next_delta: 0, at: 0 })
@@ -182,7 +182,7 @@ pub(super) fn check(
     needs_keys: bool,
     timestamps: Timestamps,
 ) -> Result<i64, BatchError> {
-    codec::with_content(header.compression, body, limits.plain_bytes_max(body.len()), |plain| {
+    codec::with_content(header.compression, body, limits.plain_bytes_max, |plain| {
         check_plain(header, plain, limits, needs_keys, timestamps)
     })
 }

@@ -12,7 +12,6 @@ use super::recompress::recompressed;
 use super::record;
 use super::split::first_batch;
 use super::timestamps::Timestamps;
-use crate::feature::{Feature, FeatureLevel};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::numbers::saturate;
 use crate::topic::BATCH_BYTES;
@@ -25,9 +24,6 @@ pub struct Limits {
     pub batch_bytes_max: usize,
     /// Largest size of the decompressed records in bytes. Default 64 MiB.
     pub plain_bytes_max: usize,
-    /// Largest ratio of decompressed to compressed size. Does not apply to the first MiB of decompressed
-    /// records. By default there is none.
-    pub ratio_max: usize,
     /// True if the batch comes from a client. Then LogAppendTime, control batches, cleaned batches and
     /// records with too many headers are refused.
     pub from_client: bool,
@@ -37,34 +33,18 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Decompressed size in bytes that is allowed at any ratio.
-    const FREE_PLAIN_BYTES: usize = 1 << 20;
-    /// Largest ratio that servers below [`Feature::AnyCompressionRatio`] can read.
-    const EARLIER_RATIO_MAX: usize = 1024;
-
     /// Limits for batches from producers.
-    pub const CLIENT: Self = Self {
-        batch_bytes_max: 1 << 20,
-        plain_bytes_max: 64 << 20,
-        ratio_max: usize::MAX,
-        from_client: true,
-        check_records: true,
-    };
+    pub const CLIENT: Self =
+        Self { batch_bytes_max: 1 << 20, plain_bytes_max: 64 << 20, from_client: true, check_records: true };
 
     /// Limits for batches that a leader has already verified: batches from a log or from another node. The
     /// header and the CRC are checked, the records are not.
     pub const REPLICA: Self = Self {
         batch_bytes_max: 1 << 30,
         plain_bytes_max: 64 << 20,
-        ratio_max: usize::MAX,
         from_client: false,
         check_records: false,
     };
-
-    pub(super) fn plain_bytes_max(&self, packed_bytes: usize) -> usize {
-        let by_ratio = packed_bytes.saturating_mul(self.ratio_max).max(Self::FREE_PLAIN_BYTES);
-        by_ratio.min(self.plain_bytes_max)
-    }
 }
 
 impl Default for Limits {
@@ -95,8 +75,6 @@ pub struct TopicRules {
     pub needs_keys: bool,
     /// Default: any timestamp.
     pub timestamps: Timestamps,
-    /// As [`Limits::ratio_max`].
-    pub ratio_max: usize,
     /// The compression of stored batches. Default: that of their producer.
     pub compression: Option<Compression>,
 }
@@ -110,7 +88,6 @@ impl TopicRules {
             batch_bytes_max: configured.map_or(Limits::CLIENT.batch_bytes_max, saturate::<usize>),
             needs_keys: config.is_some_and(|config| config.needs_keys),
             timestamps: config.map_or(Timestamps::ANY, |config| Timestamps::of(config, now_ms)),
-            ratio_max: Limits::CLIENT.ratio_max,
             compression: config.and_then(|config| Compression::of_topic(config.compression())),
         }
     }
@@ -122,15 +99,6 @@ impl TopicRules {
             *latest_ms = latest_ms.saturating_add_unsigned(behind_ms);
         }
         self
-    }
-
-    /// Narrows the rules to batches that every server of this level can read.
-    #[must_use]
-    pub fn at(self, level: FeatureLevel) -> Self {
-        if level.has(Feature::AnyCompressionRatio) {
-            return self;
-        }
-        Self { ratio_max: Limits::EARLIER_RATIO_MAX, ..self }
     }
 }
 
@@ -202,8 +170,7 @@ impl CheckedBatch {
         rules: TopicRules,
         plain_bytes_max: usize,
     ) -> Result<Self, BatchError> {
-        let TopicRules { batch_bytes_max, ratio_max, .. } = rules;
-        let limits = Limits { batch_bytes_max, plain_bytes_max, ratio_max, ..Limits::CLIENT };
+        let limits = Limits { batch_bytes_max: rules.batch_bytes_max, plain_bytes_max, ..Limits::CLIENT };
         let header = verify_header(&bytes, &limits)?;
         let latest =
             record::check(&header, &bytes[HEADER_BYTES..], &limits, rules.needs_keys, rules.timestamps)?;

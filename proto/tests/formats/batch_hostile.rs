@@ -133,28 +133,21 @@ fn decompression_bombs_are_bounded() {
         let limits = Limits { plain_bytes_max: 1 << 20, ..Limits::CLIENT };
         let found = verify(&bytes, &limits);
         assert!(matches!(found, Err(BatchError::TooLarge { .. })), "{codec:?}: {found:?}");
-        let ratio = Limits { ratio_max: 10, ..Limits::CLIENT };
-        if bytes.len() < 700_000 {
-            assert!(matches!(verify(&bytes, &ratio), Err(BatchError::TooLarge { .. })), "{codec:?}");
-        }
     }
 }
 
 #[test]
-fn a_well_compressed_batch_is_accepted_once_every_server_can_read_it() {
+fn a_well_compressed_batch_is_accepted_up_to_its_plain_size() {
     use plimsoll_proto::batch::{CheckedBatch, TopicRules};
-    use plimsoll_proto::feature::FeatureLevel;
     let zeros = |bytes| {
         let mut builder = BatchBuilder::new(Compression::Zstd);
         builder.push(&NewRecord { value: Some(&vec![0; bytes]), ..NewRecord::default() }).unwrap();
         builder.build_shared().unwrap()
     };
-    let check = |bytes, level| CheckedBatch::for_topic(zeros(bytes), TopicRules::of(None, 0).at(level));
-    let accepted = check(20 << 20, FeatureLevel::NEWEST).unwrap();
+    let check = |bytes| CheckedBatch::for_topic(zeros(bytes), TopicRules::of(None, 0));
+    let accepted = check(20 << 20).unwrap();
     assert_eq!(plimsoll_proto::batch::records(accepted.bytes(), &Limits::REPLICA).unwrap().count(), 1);
-    for (bytes, level) in [(20 << 20, FeatureLevel::from_wire(2)), (64 << 20, FeatureLevel::NEWEST)] {
-        assert!(matches!(check(bytes, level), Err(BatchError::TooLarge { .. })), "{bytes}");
-    }
+    assert!(matches!(check(64 << 20), Err(BatchError::TooLarge { .. })));
 }
 
 #[test]

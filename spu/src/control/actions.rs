@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1::NoteActionsRequest;
 use plimsoll_proto::v1::admin_client::AdminClient;
 
@@ -20,20 +19,11 @@ pub(crate) async fn report_actions(node: NodeHandle, controllers: Controllers) {
     loop {
         let mut events = node.actions().take().await;
         events.iter_mut().for_each(|event| event.spu_id = node.identity().0.0);
-        if !node.metadata().feature_level.has(Feature::ResetTopics) {
-            // An older controller would show the group to everybody who sees the topic.
-            events
-                .iter_mut()
-                .filter(|event| !event.group.is_empty())
-                .for_each(|event| event.topic_id.clear());
-        }
         let ask = |channel| {
             let request = NoteActionsRequest { events: events.clone() };
             async { AdminClient::new(channel).note_actions(request).await }
         };
-        while node.metadata().feature_level.has(Feature::Actors)
-            && let Err(error) = controllers.call_on(CALL_MAX, ask).await
-        {
+        while let Err(error) = controllers.call_on(CALL_MAX, ask).await {
             controllers.trouble(ALL, TROUBLE, &error.to_string());
             clock.sleep(4 * PAUSE).await;
         }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::numbers::millis;
@@ -146,10 +145,9 @@ impl Coordinator {
         image: &MetadataImage,
     ) -> Vec<Command> {
         let has_changed = self.follow_members(name, now, image);
-        let Some(mut wanted) = self.note(name) else {
+        let Some(wanted) = self.note(name) else {
             return answers.into_iter().map(Command::Kafka).collect();
         };
-        wanted.lists_members &= image.feature_level.has(Feature::StoredMembers);
         let (answers, write) = self.log.update(name, wanted, has_changed, answers, now);
         let write = write.map(|note| {
             let value =

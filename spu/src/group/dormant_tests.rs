@@ -18,7 +18,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const DAY_MS: u64 = 24 * 3_600_000;
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// One node whose store can't grow beyond 16 KiB of keys.
+/// One node whose store can't grow beyond 256 KiB of keys.
 struct Rig {
     cluster: TestCluster,
     service: GroupService,
@@ -27,7 +27,7 @@ struct Rig {
 impl Rig {
     /// Stores the offset 5 for each group, committed so many days ago. Then starts the coordinator.
     async fn start(retention: Option<Duration>, groups: &[(&str, u64)]) -> Self {
-        let config = v1::TopicConfig { offsets_area_bytes: 64 << 10, ..config(1, 1) };
+        let config = v1::TopicConfig { offsets_area_bytes: 1 << 20, ..config(1, 1) };
         let mut cluster = TestCluster::on(simulated(), 1, 16 << 20, config, VolumeTuning::default()).await;
         let topic = cluster.image.topics[&PARTITION.topic_id].clone();
         cluster
@@ -94,7 +94,7 @@ async fn commit(node: &NodeHandle, group: &str, days_ago: u64) {
         leader_epoch: LeaderEpoch(0),
         owner_epoch: 0,
         committed_ms: NOW_MS - days_ago * DAY_MS,
-        metadata: "x".repeat(2000),
+        metadata: "x".repeat(32_000),
     };
     let change = Change::Offset { group: group.to_owned(), partition: READ, value: Some(value) };
     let until = node.clock().now() + LIMIT;

@@ -25,7 +25,6 @@ use super::thread::Job;
 use crate::runtime::{LedOffsets, NodeHandle};
 
 /// The stored leader epoch of an offset that a Kafka client has committed with the epoch 0. Otherwise 0 stands for none.
-/// Needs feature level 5.
 pub const KAFKA_EPOCH_ZERO: u32 = u32::MAX;
 
 /// Timeout for reading stored offsets.

@@ -149,7 +149,6 @@ impl GroupParticipant {
 mod tests {
     use std::time::Duration;
 
-    use plimsoll_proto::feature::FeatureLevel;
     use plimsoll_proto::group::OFFSETS_TOPIC;
     use plimsoll_proto::ids::TopicId;
 
@@ -171,7 +170,6 @@ mod tests {
             .image
             .topics
             .insert(PARTITION.topic_id, v1::TopicInfo { name: OFFSETS_TOPIC.to_owned(), ..topic });
-        cluster.image.feature_level = FeatureLevel::NEWEST;
         cluster.publish();
         let (host, node) = (cluster.host.clone(), cluster.node(1).handle.clone());
         let service = GroupService::new(host.clone(), node.clone(), Some(Duration::from_secs(3600)));

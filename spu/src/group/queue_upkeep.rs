@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::mirror::is_mirrored;
 use plimsoll_proto::queue::OffsetMetadata as _;
@@ -81,9 +80,6 @@ async fn begin_added(
     kept: &GroupOffsets,
 ) -> Result<(), ErrorDetail> {
     let image = node.metadata();
-    if !image.feature_level.has(Feature::GrowingQueues) {
-        return Ok(());
-    }
     // A new partition does not make a silent group count as active.
     let committed_ms = kept.offsets.values().map(|value| value.committed_ms).max().unwrap_or(0);
     let topics: BTreeSet<TopicId> = kept.offsets.keys().map(|partition| partition.topic_id).collect();

@@ -1,6 +1,5 @@
 //! A share group at its coordinator: its members, and the stored state of its partitions (`docs/rfcs/0062-queues.md`).
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, TopicId};
 use plimsoll_proto::queue::{OffsetMetadata as _, QueueState, first_partitions_key};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -60,7 +59,6 @@ impl<'a> ShareGroup<'a> {
         if self.ask(|coordinator, name| coordinator.queues.note_change(name)).await?.1 {
             return Ok(());
         }
-        self.groups.node.metadata().feature_level.require(Feature::Queues).map_err(GroupError::Node)?;
         let has_commits =
             self.groups.kept(self.name).await?.1.is_some_and(|kept| kept.has_offsets() && !kept.is_queue());
         let declared = self.ask(move |coordinator, name| {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_host::retry::Backoff;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, SpuId};
 use plimsoll_proto::queue::{OffsetMetadata as _, QueueState, WINDOW};
 use plimsoll_proto::settings::group::{SHARE_START, start_age_ms};
@@ -211,9 +210,6 @@ impl Keeper {
     async fn is_added(&self) -> Result<bool, ErrorDetail> {
         let Queue { group, partition, .. } = &*self.queue;
         let image = self.node.metadata();
-        if !image.feature_level.has(Feature::GrowingQueues) {
-            return Ok(false);
-        }
         let count = image.topics.get(&partition.topic_id).map_or(0, |topic| topic.partitions.len());
         let partitions = u32::try_from(count).expect("a partition has a 32-bit index");
         let Some(spu) = self.coordinator()? else {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use plimsoll_host::Task;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{check_name, is_internal};
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId, SpuId};
 use plimsoll_proto::locks::IgnorePoison as _;
@@ -149,7 +148,6 @@ pub(super) fn led_epoch(node: &NodeHandle, partition: PartitionId) -> Result<Lea
     if image.topics.get(&partition.topic_id).is_none_or(|topic| is_internal(&topic.name)) {
         return refused(Reason::UnknownTopic, "there is no such topic");
     }
-    image.feature_level.require(Feature::Queues).map_err(|detail| *detail)?;
     match image.partition(&partition) {
         None => refused(Reason::UnknownPartition, "there is no such partition"),
         Some(info) if info.leader == node.identity().0.0 => Ok(LeaderEpoch(info.leader_epoch)),

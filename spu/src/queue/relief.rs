@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::queue::DeadRecord;
 use plimsoll_proto::v1::{OnPressure, WaitingLetters};
 
@@ -113,9 +112,6 @@ fn hold_of(node: &NodeHandle, queue: &Queue) -> Hold {
 
 /// Postpones the dead records before the first open one. Returns false if the stored state has no room for them.
 async fn postpone(node: &NodeHandle, queue: &Queue, copies: &LetterCopies) -> bool {
-    if !node.metadata().feature_level.has(Feature::PostponedLetters) {
-        return false;
-    }
     queue.change(|state| {
         if !state.wants_room && state.window.has_dead_start() {
             state.wants_room = true;

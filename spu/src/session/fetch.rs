@@ -17,7 +17,6 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::credit::Credit;
-use super::older;
 use super::request::{self, Opening};
 use crate::migration;
 use crate::runtime::{Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle, aborted_to_wire};
@@ -149,10 +148,6 @@ impl Session {
             }
             match event {
                 Event::Fetched(Ok(fetched)) => {
-                    let fetched = match older::readable(fetched, position.opening.format_level) {
-                        Ok(fetched) => fetched,
-                        Err(detail) => return self.refuse(detail, Some(&position)),
-                    };
                     let bytes = size_of_batches(&fetched);
                     // A heartbeat needs no credit.
                     if bytes == 0 || position.credit.admits(bytes) {

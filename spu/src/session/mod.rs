@@ -10,7 +10,6 @@ mod credit;
 mod fetch;
 mod health;
 mod mirror;
-mod older;
 mod produce;
 mod request;
 mod sample;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_proto::batch::{BatchError, CheckedBatch, IfUnknown, TopicRules};
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::transaction::check_id;
@@ -69,7 +68,7 @@ pub(super) fn rules(
     rules_of: impl FnOnce(Option<&v1::TopicConfig>) -> TopicRules,
 ) -> TopicRules {
     let topic = TopicId::from_slice(topic_id).ok().and_then(|id| image.topics.get(&id));
-    rules_of(topic.and_then(|topic| topic.config.as_ref())).at(image.feature_level)
+    rules_of(topic.and_then(|topic| topic.config.as_ref()))
 }
 
 /// A checked message that opens a fetch stream.
@@ -81,8 +80,6 @@ pub(super) struct Opening {
     pub(super) any_replica: bool,
     pub(super) read_committed: bool,
     pub(super) leader_epoch: Option<LeaderEpoch>,
-    /// The highest feature level whose batches the client can read.
-    pub(super) format_level: FeatureLevel,
 }
 
 /// Checks the first message of a fetch stream.
@@ -109,7 +106,6 @@ pub(super) fn opening(request: v1::FetchRequest) -> Result<Opening, ErrorDetail>
         any_replica: open.any_replica,
         read_committed: open.read_committed,
         leader_epoch,
-        format_level: FeatureLevel::from_wire(open.format_level),
     })
 }
 
@@ -168,7 +164,6 @@ mod tests {
         needs_keys: false,
         timestamps: Timestamps::ANY,
         compression: None,
-        ratio_max: 1024,
     };
 
     fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<ProduceJob, ErrorDetail> {

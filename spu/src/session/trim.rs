@@ -5,7 +5,6 @@ use std::time::Duration;
 use plimsoll_host::Permit;
 use plimsoll_proto::action::Action;
 use plimsoll_proto::compaction;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Offset, TopicId};
 use plimsoll_proto::v1::{self, CleanupPolicy, ErrorDetail, Operation, Outcome, Reason};
 
@@ -47,8 +46,6 @@ pub(super) async fn list_read_offsets(
 ) -> Result<v1::ListReadOffsetsResponse, ErrorDetail> {
     let topic = TopicId::from_slice(&asked.topic_id).map_err(|error| invalid(error.to_string()))?;
     node.check_topic(permit, Operation::Describe, topic)?;
-    // An older coordinator would answer that no group reads the topic.
-    node.metadata().feature_level.require(Feature::KeptUnread).map_err(|detail| *detail)?;
     let unknown =
         || ErrorDetail::not_written(Reason::CoordinatorBusy, "not all coordinators of groups answer");
     let floors = crate::group::floors_of(node, topic, true).await.ok_or_else(unknown)?;

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::remote::own_folder;
 use plimsoll_proto::v1;
@@ -97,7 +96,7 @@ async fn save_groups(tier: &Tier, led: &LedPartition, ages: &Ages, has_begun: &m
         return None;
     }
     let clock_error_ms = lead_ms(period_ms(led)?) / CLOCK_ERROR_PARTS;
-    if !*has_begun && image.feature_level.has(Feature::SafeRecovery) {
+    if !*has_begun {
         tier.backups.begin_groups(own_folder(&image), partition.index).await;
         *has_begun = true;
     }

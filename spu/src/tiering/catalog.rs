@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::{ClusterId, TopicId};
 use plimsoll_proto::image::MetadataImage;
@@ -48,8 +47,7 @@ pub(super) async fn run(reports: Reports, tier: Arc<Tier>, ages: Ages) {
 
 fn duty(reports: &Reports, image: &MetadataImage) -> Duty {
     let (me, incarnation) = reports.node.identity();
-    let is_current =
-        image.feature_level.has(Feature::Backup) && (1..=image.version.0).contains(&incarnation.0);
+    let is_current = (1..=image.version.0).contains(&incarnation.0);
     let Some(store) = image.object_store.as_ref().filter(|_| is_current) else { return Duty::Nothing };
     match (store.backs_up_within(), acts_for_cluster(image, me)) {
         (Some(interval), writes) => Duty::Report { interval, writes },
@@ -99,17 +97,13 @@ async fn report(reports: &Reports, ages: &Ages, records_ms: u64) -> Option<v1::B
     let led = leaders::led_by(&image, reports.node.identity().0);
     let offsets_topic =
         image.topic_by_name(OFFSETS_TOPIC).and_then(|topic| TopicId::from_slice(&topic.topic_id).ok());
-    // Servers of earlier versions do not tell the time of the records.
-    let is_ordered = image.feature_level.has(Feature::SafeRecovery);
-    let progress = ages.progress(
-        &led,
-        offsets_topic,
-        reports.node.cluster_ms()?,
-        if is_ordered { records_ms } else { u64::MAX },
-    );
+    let progress = ages.progress(&led, offsets_topic, reports.node.cluster_ms()?, records_ms);
     let answer = reports.change_backup(Step::Progress(progress)).await.ok()?;
-    let records_ms = if is_ordered { answer.records_ms } else { 0 };
-    Some(v1::BackupProgress { complete_ms: answer.complete_ms, records_ms, leaderships: 0 })
+    Some(v1::BackupProgress {
+        complete_ms: answer.complete_ms,
+        records_ms: answer.records_ms,
+        leaderships: 0,
+    })
 }
 
 struct Writer<'a> {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use plimsoll_host::Host;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::remote::CHANGES_MAX;
 use plimsoll_proto::v1::{self, ChangeRemoteRequest, SpuState};
@@ -56,7 +55,8 @@ impl Reports {
     /// Records the store of this node as that of the cluster, unless it has one. Then watches its marker and its claims.
     async fn keep_verified(&self, tier: &Tier, mut images: Images) {
         let store = &tier.store;
-        if images.wait_for(|image| image.feature_level.has(Feature::ObjectStore)).await.is_err() {
+        // Only the metadata tells whether the cluster has a store already.
+        if images.wait_for(|image| image.version.0 > 0).await.is_err() {
             return;
         }
         let mut offer = None;

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use plimsoll_host::{Clock, Task};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{check_name, is_internal};
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::locks::IgnorePoison as _;
@@ -41,7 +40,7 @@ impl Coordinators {
     pub(super) fn follow_metadata(&self) -> BTreeMap<PartitionId, mpsc::Sender<Job>> {
         let Surroundings { host, node, .. } = &self.around;
         let mut running = self.running.lock().ignore_poison();
-        let may_run = node.metadata().feature_level.has(Feature::Transactions) && !*node.stopping().borrow();
+        let may_run = !*node.stopping().borrow();
         let wanted = if may_run { node.offsets().led_offsets() } else { Vec::new() };
         running.retain(|led, _| wanted.contains(led));
         for led in wanted {
@@ -218,7 +217,6 @@ impl Transactions {
     ) -> Result<u64, ErrorDetail> {
         let image = self.node.metadata();
         check_id(id).map_err(invalid)?;
-        image.feature_level.require(Feature::Transactions).map_err(|detail| *detail)?;
         let store = partition_of(&image, id).ok().and_then(|partition| image.partition(&partition));
         let verified = match store.map(|info| SpuId(info.leader)) {
             Some(leader) if leader != self.node.identity().0 => {
@@ -286,12 +284,7 @@ impl Transactions {
     fn queue_of(&self, id: &str) -> Result<mpsc::Sender<Job>, ErrorDetail> {
         check_id(id).map_err(invalid)?;
         let image = self.node.metadata();
-        // A node without metadata does not know the feature level either. It must not give a final error.
-        let partition = partition_of(&image, id);
-        if image.version.0 > 0 {
-            image.feature_level.require(Feature::Transactions).map_err(|detail| *detail)?;
-        }
-        let partition = partition?;
+        let partition = partition_of(&image, id)?;
         let me = self.node.identity().0;
         self.queues()?.remove(&partition).ok_or_else(|| elsewhere(&image, &partition, me, "transactional id"))
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use plimsoll_host::{Clock, Host, Random, Task};
 use plimsoll_proto::batch::{BatchBuilder, Compression, RecordParts, iter_batches, stamp};
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{AbortedTransaction, RemoteLog, StoreClaim};
 
@@ -178,10 +177,6 @@ fn padded(offset: u64, padding: usize) -> Bytes {
 struct Leader<'a>(&'a World, u32);
 
 impl Led for Leader<'_> {
-    fn feature_level(&self) -> FeatureLevel {
-        FeatureLevel::NEWEST
-    }
-
     fn committed(&self) -> Option<RemoteLog> {
         Some(self.0.state().log.clone())
     }

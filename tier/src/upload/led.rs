@@ -1,7 +1,6 @@
 //! A led partition, as its storage node shows it to the uploader.
 
 use bytes::Bytes;
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::ClusterId;
 use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
 
@@ -94,8 +93,6 @@ pub enum Piece {
 
 /// A partition that this node leads in one epoch.
 pub trait Led: Sync {
-    /// The feature level of the cluster.
-    fn feature_level(&self) -> FeatureLevel;
     /// The uploaded part, from the latest metadata. `None` if the topic is gone.
     fn committed(&self) -> Option<RemoteLog>;
     /// Waits until the partition may have work.

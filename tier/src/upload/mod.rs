@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt as _};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{ClusterId, LeaderEpoch, PartitionId};
 use plimsoll_proto::v1::RemoteLog;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
@@ -120,7 +119,7 @@ impl Uploader {
         };
         let suspects = self.manifests.suspects.of(folder.clone());
         loop {
-            if needs_repair(led, &suspects).now_or_never().is_some() {
+            if suspects.any().now_or_never().is_some() {
                 // One answer of the store proves no loss.
                 self.store.host().clock.sleep(STUCK_PAUSE).await;
                 let Some(log) = led.committed() else { continue };
@@ -131,7 +130,7 @@ impl Uploader {
                 }
             }
             let Some(local) = led.state().await.filter(|local| local.is_due(own)) else {
-                futures::future::select(Box::pin(led.woken()), Box::pin(needs_repair(led, &suspects))).await;
+                futures::future::select(Box::pin(led.woken()), Box::pin(suspects.any())).await;
                 continue;
             };
             let aim = aim_after(&local.remote);
@@ -184,7 +183,7 @@ impl Uploader {
         let mut edit = tokio::select! {
             biased;
             edit = self.store.persist_job(|| Edit::begin(&self.manifests, before, local.retention)) => edit?,
-            () = needs_repair(led, suspects) => return Ok(None),
+            () = suspects.any() => return Ok(None),
         };
         if self.manifests.is_inherited(before) {
             // The original may have deleted the objects of records that this restored cluster has on its disks.
@@ -201,7 +200,7 @@ impl Uploader {
             return Ok(None);
         }
         let end = objects.last().map_or(before.end, Entry::to);
-        self.extend(led, aim, &mut edit.manifest, objects).await;
+        self.extend(aim, &mut edit.manifest, objects).await;
         let last_epoch = last_epoch.map_or(before.last_epoch, |epoch| epoch.0);
         self.commit(led, aim, before, edit, RemoteLog { end, last_epoch, ..before.clone() }).await
     }
@@ -218,7 +217,7 @@ impl Uploader {
             };
             next.end = objects.last().map_or(0, Entry::to).max(next.end);
             next.last_epoch = last_epoch.map_or(next.last_epoch, |epoch| epoch.0);
-            self.extend(led, aim, &mut edit.manifest, objects).await;
+            self.extend(aim, &mut edit.manifest, objects).await;
             // Meanwhile cleaning may have dropped the tombstone of a copied value, or a value that a later record replaces.
             match led.state().await.and_then(|now| Some((now.copy?, now.settled_to))) {
                 Some((now, settled_to)) if now.dropped_to == dropped_to && now.replaced_to <= settled_to => {
@@ -231,10 +230,10 @@ impl Uploader {
     }
 
     /// Adds entries to a manifest, and writes the pages that they fill.
-    async fn extend(&self, led: &impl Led, aim: &WantedCommit, manifest: &mut Manifest, entries: Vec<Entry>) {
+    async fn extend(&self, aim: &WantedCommit, manifest: &mut Manifest, entries: Vec<Entry>) {
         for entry in entries {
             manifest.entries.push(entry);
-            while let Some(page) = manifest.take_page(led.feature_level().has(Feature::ObjectRepairs)) {
+            while let Some(page) = manifest.take_page() {
                 manifest.entries.push(Entry::page(self.write(aim, &page, names::PAGE).await, &page));
             }
         }
@@ -429,12 +428,4 @@ impl Uploader {
 
 async fn source(led: &impl Led) -> Option<CopySource> {
     led.state().await?.copy
-}
-
-/// Waits for a suspect. Servers of lower feature levels would misread a repaired manifest.
-async fn needs_repair(led: &impl Led, suspects: &PartitionSuspects) {
-    if !led.feature_level().has(Feature::ObjectRepairs) {
-        std::future::pending::<()>().await;
-    }
-    suspects.any().await;
 }

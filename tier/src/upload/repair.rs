@@ -47,7 +47,7 @@ impl<'a, L: Led> Repair<'a, L> {
         uploader.admitted().await;
         let Some(entries) = self.list(&log.manifest, log.start..log.end).await else { return Ok(false) };
         let mut edit = Edit::anew(log);
-        uploader.extend(*led, aim, &mut edit.manifest, entries).await;
+        uploader.extend(aim, &mut edit.manifest, entries).await;
         let lost_records = edit.manifest.sum().map_or(0, |sum| sum.lost_records);
         if uploader.commit(*led, aim, log, edit, log.clone()).await?.is_some() {
             let (first, objects) = (self.suspects.first(), self.suspects.len());

@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use plimsoll_proto::access::Resource;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::Operation;
@@ -35,8 +34,6 @@ use super::group::Group;
 use super::kafka_groups::KafkaMember;
 use super::membership::Owned;
 
-/// The session of every member while the cluster stores no members. Each move of a coordinator then delays new members by this time.
-const SHORT_SESSION: Duration = Duration::from_secs(10);
 /// Epochs begin here, far above the generations of classic groups. So a coordinator that does not know a member can tell
 /// its protocol from its commit.
 pub(super) const FIRST_EPOCH: i32 = 1 << 20;
@@ -104,9 +101,8 @@ impl Consumers {
         let may_read = |name: &&String| beat.scope.allows(Operation::Consume, Resource::Topic(name));
         let matched = self.matches.of(&member.pattern, image).iter().filter(may_read);
         let topics: BTreeSet<String> = matched.chain(&member.names).cloned().collect();
-        let session =
-            if image.feature_level.has(Feature::StoredMembers) { beat.session } else { SHORT_SESSION };
-        self.has_changed |= group.admit(id, &beat.client, member.instance_id.clone(), topics, session, now);
+        self.has_changed |=
+            group.admit(id, &beat.client, member.instance_id.clone(), topics, beat.session, now);
         if beat.pattern.is_some() {
             self.matches.retain(|pattern| self.members.values().any(|member| member.pattern == pattern));
         }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use plimsoll_proto::access::{Access, Caller};
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -240,38 +239,33 @@ fn a_group_whose_assignments_have_more_than_partitions_stays_classic() {
 
 #[test]
 fn members_that_the_log_does_not_list_come_back_and_nobody_else_gets_their_partitions() {
-    for (level, has_room) in [(FeatureLevel::from_wire(2), true), (FeatureLevel::NEWEST, false)] {
-        let mut world = World::new();
-        (world.image.feature_level, world.has_room) = (level, has_room);
-        let (a, b) = world.two(joins("a"), joins("b"));
-        assert_eq!((&world.kept.members, world.writes), (&None, 1));
-        world.move_coordinator();
-        assert_eq!(world.commit("a", a.epoch, &a.assigned), Err(Refusal::NotHeardYet));
-        assert_eq!(world.beat(stays("a", a.epoch)), Err(Refusal::Elsewhere), "it has to name its topics");
-        assert_eq!(world.beat(joins("c")).map(|told| told.assigned), Ok(of_t([])));
-        let back = world.beat(full("a", a.epoch, &a.assigned)).expect("it comes back");
-        assert!(back.assigned == a.assigned && world.commit("a", a.epoch, &a.assigned).is_ok());
-        assert_eq!(world.beat(full("zombie", a.epoch - 1, &of_t(0..4))), Err(Refusal::FencedEpoch));
-        assert_eq!(world.beat(full("b", b.epoch, &b.assigned)).map(|told| told.assigned), Ok(b.assigned));
-        assert_eq!(world.kept.members, None, "the list may still lack members");
-    }
+    let mut world = World::new();
+    world.has_room = false;
+    let (a, b) = world.two(joins("a"), joins("b"));
+    assert_eq!((&world.kept.members, world.writes), (&None, 1));
+    world.move_coordinator();
+    assert_eq!(world.commit("a", a.epoch, &a.assigned), Err(Refusal::NotHeardYet));
+    assert_eq!(world.beat(stays("a", a.epoch)), Err(Refusal::Elsewhere), "it has to name its topics");
+    assert_eq!(world.beat(joins("c")).map(|told| told.assigned), Ok(of_t([])));
+    let back = world.beat(full("a", a.epoch, &a.assigned)).expect("it comes back");
+    assert!(back.assigned == a.assigned && world.commit("a", a.epoch, &a.assigned).is_ok());
+    assert_eq!(world.beat(full("zombie", a.epoch - 1, &of_t(0..4))), Err(Refusal::FencedEpoch));
+    assert_eq!(world.beat(full("b", b.epoch, &b.assigned)).map(|told| told.assigned), Ok(b.assigned));
+    assert_eq!(world.kept.members, None, "the list may still lack members");
 }
 
 #[test]
-fn members_are_stored_once_there_is_room_or_the_level_allows_it() {
-    for lacks_room in [true, false] {
-        let mut world = World::new();
-        world.has_room = !lacks_room;
-        world.image.feature_level = FeatureLevel::from_wire(if lacks_room { 3 } else { 2 });
-        world.two_classic();
-        (world.has_room, world.image.feature_level) = (true, FeatureLevel::NEWEST);
-        for _ in 0..3 {
-            world.pass(Duration::from_secs(25));
-            assert_eq!((world.classic_beat("a", 1), world.classic_beat("b", 1)), (Ok(()), Ok(())));
-        }
-        world.move_coordinator();
-        assert_eq!(world.classic_beat("a", 1), Ok(()));
+fn members_are_stored_once_there_is_room() {
+    let mut world = World::new();
+    world.has_room = false;
+    world.two_classic();
+    world.has_room = true;
+    for _ in 0..3 {
+        world.pass(Duration::from_secs(25));
+        assert_eq!((world.classic_beat("a", 1), world.classic_beat("b", 1)), (Ok(()), Ok(())));
     }
+    world.move_coordinator();
+    assert_eq!(world.classic_beat("a", 1), Ok(()));
 }
 
 #[test]

@@ -33,7 +33,7 @@ impl World {
         let mut world = Self {
             coordinator: Coordinator::new(1, &BTreeMap::new(), Duration::ZERO),
             leader_epoch: 1,
-            image: MetadataImage { feature_level: FeatureLevel::NEWEST, ..MetadataImage::empty() },
+            image: MetadataImage::empty(),
             now: Duration::ZERO,
             kept: GroupOffsets::default(),
             has_room: true,

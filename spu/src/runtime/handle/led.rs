@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use plimsoll_proto::compaction::is_cleaned;
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
 use plimsoll_proto::v1::RemoteLog;
 use plimsoll_tier::{Led, Local, Piece};
@@ -65,10 +64,6 @@ impl LedPartition {
 }
 
 impl Led for LedPartition {
-    fn feature_level(&self) -> FeatureLevel {
-        self.node.metadata().feature_level
-    }
-
     fn committed(&self) -> Option<RemoteLog> {
         Some(self.node.metadata().partition(&self.partition)?.remote.as_deref().cloned().unwrap_or_default())
     }

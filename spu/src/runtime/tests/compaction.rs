@@ -7,7 +7,6 @@ use plimsoll_proto::batch::{
     BatchBuilder, Compression, Decision, Limits, Marker, NewRecord, ProducerSequence, Sequence, iter_batches,
     records,
 };
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, ProducerEpoch, ProducerId};
 use plimsoll_proto::v1::{self, Acks, CleaningWait, Reason};
 use plimsoll_storage::fs::Disk as _;
@@ -45,7 +44,6 @@ async fn simulate(test: impl AsyncFnOnce(World)) {
     };
     let run = async {
         let mut cluster = TestCluster::on(simulated(), 3, DISK_BYTES, config, VolumeTuning::default()).await;
-        cluster.image.feature_level = FeatureLevel::NEWEST;
         cluster.publish();
         test(World { cluster, present: vec![1, 2, 3] }).await;
     };

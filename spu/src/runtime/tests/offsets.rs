@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, ProducerId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, OffsetValue, TransactionSerial};
@@ -18,7 +17,6 @@ async fn cluster() -> TestCluster {
     let flush = v1::FlushPolicy::Ack.into();
     let config = v1::TopicConfig { offsets_area_bytes: 64 << 10, flush, ..config(3, 2) };
     let mut cluster = TestCluster::on(simulated(), 3, 16 << 20, config, VolumeTuning::default()).await;
-    cluster.image.feature_level = FeatureLevel::NEWEST;
     cluster.publish();
     replicate_for(&cluster, &[2, 3], Duration::from_secs(1)).await;
     cluster

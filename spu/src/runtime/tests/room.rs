@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::{self, Acks, DiskLevel, ErrorDetail, Reason, SpaceHold};
 
@@ -33,7 +32,8 @@ fn simulate(config: v1::TopicConfig, test: impl AsyncFnOnce(World)) -> impl Futu
         let first = cluster.image.topics[&PARTITION.topic_id].clone();
         let small = v1::TopicInfo { topic_id: SMALL.topic_id.to_bytes(), name: "small".to_owned(), ..first };
         cluster.image.topics.insert(SMALL.topic_id, small);
-        cluster.image.feature_level = FeatureLevel::NEWEST;
+        // A directory stores its stops behind its level.
+        cluster.image.feature_level = plimsoll_proto::feature::FeatureLevel::NEWEST;
         cluster.publish();
         let world = World { cluster, followers_fetch: true };
         world.steps(4).await;

@@ -7,7 +7,6 @@ use plimsoll_proto::batch::{
     BatchBuilder, Compression, Decision, Marker, NewRecord, ProducerSequence, Sequence,
 };
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, SpuId};
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, Reason};
 use plimsoll_storage::fs::{Disk as _, OpenMode};
@@ -58,7 +57,6 @@ impl Setup {
         let config = config(replicas, min_in_sync);
         let mut cluster =
             TestCluster::on(simulated(), replicas, 64 << 20, config, VolumeTuning::default()).await;
-        cluster.image.feature_level = FeatureLevel::NEWEST;
         cluster.publish();
         let questions = cluster.nodes.iter().map(|node| node.handle.transactions().verifications().unwrap());
         let setup = Self { questions: questions.collect(), cluster };

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::{self, Acks, DiskLevel, OnPressure};
@@ -252,7 +251,6 @@ async fn with_a_spare_node(config: v1::TopicConfig) -> TestCluster {
 
 async fn tuned_with_a_spare_node(config: v1::TopicConfig, tuning: VolumeTuning) -> TestCluster {
     let mut cluster = TestCluster::on(simulated(), 3, DISK_BYTES, config, tuning).await;
-    cluster.image.feature_level = FeatureLevel::NEWEST;
     cluster.image.spus.values_mut().for_each(|node| node.set_duty(v1::SpuDuty::Serving));
     cluster.change(|partition| {
         partition.replicas.truncate(2);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::{self, Acks, Reason};
 use tokio::task::LocalSet;
 
@@ -19,7 +18,6 @@ const RECORDS: u64 = 4;
 async fn cluster() -> TestCluster {
     let mut cluster = TestCluster::on(simulated(), 1, CAPACITY, config(1, 1), VolumeTuning::default()).await;
     add_topic(&mut cluster, OTHER);
-    cluster.image.feature_level = FeatureLevel::NEWEST;
     let tiered = v1::TopicConfig { remote_storage: true, local_retention_bytes: 1, ..config(1, 1) };
     cluster.image.topics.get_mut(&PARTITION.topic_id).unwrap().config = Some(tiered);
     cluster.publish();

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use plimsoll_proto::backup::is_recovering;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
@@ -316,8 +315,7 @@ impl Reconcile<'_> {
         settings: LogSettings,
     ) -> bool {
         let (partition, info, now) = (&wanted.partition, wanted.info, self.logs.now());
-        let arrival =
-            if image.feature_level.has(Feature::SelfHealing) { wanted.arrival } else { v1::Arrival::None };
+        let arrival = wanted.arrival;
         let stops_before_reclaim = arrival != v1::Arrival::None && !may_trim_for(image, partition);
         let settings =
             LogSettings { stops_before_reclaim, ..self.shares.limited(partition.topic_id, settings) };

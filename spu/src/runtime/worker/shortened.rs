@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::v1;
@@ -39,8 +38,7 @@ impl ShortenedLogs {
 
     /// A replica begins to lead. Call it before its doubts end.
     pub(crate) fn on_lead(&mut self, logs: &LocalLogs, partition: PartitionId, info: &v1::PartitionInfo) {
-        let is_noted = logs.context.image().feature_level.has(Feature::SafeRecovery)
-            && !logs.volume.is_offset_store(&partition);
+        let is_noted = !logs.volume.is_offset_store(&partition);
         let Some(log) = logs.volume.log(&partition).filter(|_| is_noted) else { return };
         let noted_epoch = info.shortened.as_ref().map_or(0, |noted| noted.leader_epoch);
         // The leader of the lossy epoch may have ended before its report.

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::numbers::millis;
 use plimsoll_proto::v1;
@@ -183,10 +182,9 @@ impl Floods {
     }
 }
 
-/// A drill only pretends that room is short. Below the feature level, no controller would raise the alert.
+/// A drill only pretends that room is short.
 fn may_stop(logs: &LocalLogs) -> bool {
-    let level = logs.volume.feature_level().max(logs.context.image().feature_level);
-    logs.volume.facts().drill.is_none() && level.has(Feature::RunawayTopics)
+    logs.volume.facts().drill.is_none()
 }
 
 /// Answers the questions of the rule for floods.

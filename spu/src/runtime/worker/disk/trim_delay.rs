@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1;
 use plimsoll_storage::log::OnPressure;
@@ -158,8 +157,7 @@ fn prospects(logs: &LocalLogs) -> Prospects {
         has_trimmed_topic |= replica.settings.on_pressure != OnPressure::Refuse;
         has_target = has_target || open_nodes.iter().any(|spu| others().all(|other| other.spu_id != spu.0));
     }
-    let heals = image.feature_level.has(Feature::SelfHealing);
-    Prospects { can_move: heals && has_trimmed_topic && (has_target || prospects.is_moving), ..prospects }
+    Prospects { can_move: has_trimmed_topic && (has_target || prospects.is_moving), ..prospects }
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use plimsoll_proto::batch::{Decision, Marker};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 use plimsoll_proto::mirror::is_mirrored;
 use plimsoll_proto::transaction::Producer;
@@ -52,7 +51,7 @@ impl Verifier {
             return Some(queued);
         };
         let (answer, answered) = oneshot::channel();
-        let question = match self.question(logs, job, writer, answer) {
+        let question = match self.question(job, writer, answer) {
             Ok(question) => question,
             Err(detail) => {
                 queued.refused = Some(Box::new(detail));
@@ -88,12 +87,10 @@ impl Verifier {
 
     fn question(
         &self,
-        logs: &LocalLogs,
         job: &ProduceJob,
         writer: Writer,
         answer: oneshot::Sender<Result<u64, ErrorDetail>>,
     ) -> Result<Verification, ErrorDetail> {
-        check_level(logs)?;
         let transaction = job.transaction.clone().filter(|_| job.acks == Acks::All).ok_or_else(|| {
             let why = "a batch of a transaction needs its transactional id, and acks=all";
             ErrorDetail::not_written(Reason::InvalidArgument, why)
@@ -180,7 +177,6 @@ impl Verifier {
         (partition, epoch): (&PartitionId, LeaderEpoch),
         ending: Ending,
     ) -> Result<(Offset, Option<Unmarked>), ErrorDetail> {
-        check_level(logs)?;
         let has_room = leader_of(logs, partition, epoch)?.admit(Acks::All, true).is_ok();
         let log = certain(logs, partition)?;
         let marker = match ending {
@@ -245,16 +241,6 @@ fn leader_of<'a>(
             Err(refusal::not_leader(partition, hint(), logs.context.spu()))
         }
     }
-}
-
-/// The directory must have the level first, so that no earlier version opens a log with transactions.
-fn check_level(logs: &LocalLogs) -> Result<(), ErrorDetail> {
-    if logs.volume.feature_level().has(Feature::Transactions) {
-        return Ok(());
-    }
-    logs.context.image().feature_level.require(Feature::Transactions).map_err(|detail| *detail)?;
-    let why = "the volume has not stored the feature level of the cluster yet";
-    Err(ErrorDetail::not_written(Reason::CoordinatorBusy, why).retry_after(RETRY_AFTER))
 }
 
 fn certain<'a>(logs: &'a LocalLogs, partition: &PartitionId) -> Result<TransactionView<'a>, ErrorDetail> {

@@ -1,6 +1,5 @@
 //! Reads from the metadata what the leader of a partition must know.
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::numbers::saturate;
@@ -33,8 +32,7 @@ pub(crate) fn term(
     let peers = info.replicas.iter().flat_map(|replica| {
         let (spu, volume) =
             (SpuId(replica.spu_id), VolumeId::from_slice(&replica.volume_id).unwrap_or(VolumeId([0; 16])));
-        let is_added =
-            info.arrival(spu, volume) == v1::Arrival::Added && image.feature_level.has(Feature::SelfHealing);
+        let is_added = info.arrival(spu, volume) == v1::Arrival::Added;
         let present = (spu != me)
             .then(|| (spu, peer(spu, volume, if is_added { PeerKind::Added } else { PeerKind::Settled })));
         let future = info.future_volume(spu).map(|future| {
