@@ -1,5 +1,5 @@
 //! Programs depend on existing interfaces: services, commands, configuration keys, and fields of JSON.
-//! `tests/compat` lists everything that has ever been on main, and nothing in these lists may disappear.
+//! `tests/compat` lists them. A name may disappear only if the changelog names it under "Removed".
 //!
 //! `PLIMSOLL_WRITE_EXPECTED=1` adds new items to the lists.
 
@@ -19,6 +19,7 @@ use serde_json::Value;
 type Lines = BTreeSet<String>;
 
 const LIMIT: Duration = Duration::from_secs(30);
+const CHANGELOG: &str = include_str!("../../CHANGELOG.md");
 
 fn path(list: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compat").join(list)
@@ -37,11 +38,29 @@ fn same(list: &str, found: &Lines) {
 
 fn none_gone(list: &str, found: &Lines) {
     let known = known(list);
+    let gone: Vec<_> = known.difference(found).filter(|line| !is_named_as_removed(CHANGELOG, line)).collect();
+    assert!(
+        !known.is_empty() && gone.is_empty(),
+        "programs use these, and CHANGELOG.md does not name them under \"Removed\": {gone:#?}"
+    );
     if std::env::var_os("PLIMSOLL_WRITE_EXPECTED").is_some() {
-        return write(&path(list), &known | found);
+        write(&path(list), &known | found);
     }
-    let gone: Vec<_> = known.difference(found).collect();
-    assert!(!known.is_empty() && gone.is_empty(), "programs use these, and they are gone: {gone:#?}");
+}
+
+/// True if a section "Removed" has the whole line in backticks.
+fn is_named_as_removed(changelog: &str, line: &str) -> bool {
+    let mut sections = changelog.split("\n#").filter(|section| section.starts_with("## Removed\n"));
+    sections.any(|section| section.contains(&format!("`{line}`")))
+}
+
+#[test]
+fn only_a_whole_name_under_the_heading_removed_may_go() {
+    let changelog = "# Log\n## 2\n### Removed\n- `old key`\n### New\n- `new`\n## 1\n- `first`\n";
+    assert!(is_named_as_removed(changelog, "old key"));
+    for line in ["old", "new", "first"] {
+        assert!(!is_named_as_removed(changelog, line), "{line}");
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a file of the test itself")]

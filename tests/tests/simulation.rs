@@ -141,12 +141,12 @@ fn a_fresh_copy_of_a_repaired_ledger_has_every_commit() {
 }
 
 #[test]
-fn kafka_clients_live_through_an_upgrade_from_the_first_level() {
-    let features = Features::of([Feature::Kafka]).upgrading_from(FeatureLevel::FIRST);
+fn kafka_clients_live_through_an_upgrade_from_the_last_release() {
+    let features = Features::of([Feature::Kafka]).upgrading_from(FeatureLevel::RELEASED);
     let lines = whole_with(305, &features).lines;
-    for sign in ["finalised from level 1", "Kafka clients have copied each record once"] {
-        assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");
-    }
+    let has = |sign| lines.iter().any(|line| line.contains(sign));
+    assert_eq!(has("finalised from level"), FeatureLevel::RELEASED < FeatureLevel::NEWEST);
+    assert!(has("Kafka clients have copied each record once"));
 }
 
 mod long_seeds {

@@ -1,4 +1,4 @@
-//! Programs written for earlier versions must still compile and behave as before. They are copies of the
+//! Programs written for the last release must still compile and behave as before. They are copies of the
 //! examples of that time. Never edit them.
 
 use super::{TOPIC, cluster};
@@ -18,15 +18,12 @@ mod full_disk;
 #[path = "../../../tests/compat/programs/producer.rs"]
 #[allow(dead_code, reason = "its main is for people")]
 mod producer;
-#[path = "../../../tests/compat/programs/0.2/first_steps.rs"]
-#[allow(dead_code, reason = "that it compiles is enough; the example of today runs")]
-mod topic_settings;
-#[path = "../../../tests/compat/programs/0.2/worker.rs"]
+#[path = "../../../tests/compat/programs/worker.rs"]
 #[allow(dead_code, reason = "that it compiles is enough; the example of today runs")]
 mod worker;
 
 #[tokio::test]
-async fn programs_of_earlier_versions_go_on_working() {
+async fn programs_of_the_last_release_go_on_working() {
     let Some((cluster, _client)) = cluster(1, 3).await else { return };
     let at = cluster.controller_addresses();
     assert_eq!(first_steps::run(at.clone()).await.expect("no error"), 3);

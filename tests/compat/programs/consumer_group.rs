@@ -1,5 +1,6 @@
-//! A member of a consumer group: shares the partitions of a topic with the other members, and commits what it has
-//! dealt with. Start it several times and watch the partitions move.
+//! A member of a consumer group. The members share the partitions of a topic, and each commits the records
+//! that it has processed. Start the program several times, and see how the partitions move between the
+//! members.
 //!
 //! ```sh
 //! plimsoll cluster start --local
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use plimsoll_client::{Client, GroupEvent, StartAt};
 
-/// Records between two commits.
+/// Number of records between two commits.
 const COMMIT_EVERY: u64 = 100;
 
 #[tokio::main]
@@ -27,7 +28,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Reads until `count` records were dealt with, or Ctrl-C; how many there were.
+/// Reads until `count` records are processed, or until Ctrl-C. Returns the number of processed records.
 pub(crate) async fn run(
     controllers: Vec<String>,
     group: &str,
@@ -37,10 +38,11 @@ pub(crate) async fn run(
     let client = Client::builder().controllers(controllers).build().await?;
     let group = client.group(group);
     let settings = group.topics([topic]).start(StartAt::Earliest);
-    // Commits are made here, after the work, and not by the clock.
+    // The program commits after it has processed records. Automatic commits by time are off.
     let settings = settings.auto_commit(None).session_timeout(Duration::from_secs(10));
-    // When partitions go to others: each record is dealt with before the next is asked for, so what was delivered is
-    // done. An application that works on several at once would say less.
+    // Called when partitions go to another member. This program processes each record before it asks for the
+    // next, so all delivered records are processed. A program that processes several records at once must
+    // return only the finished ones.
     let mut member = settings.on_revoke(|delivered| async move { delivered }).build().await?;
     let mut events = member.events();
     let mut read = 0;
@@ -51,7 +53,8 @@ pub(crate) async fn run(
                 deal_with(&record?);
                 read += 1;
                 if read % COMMIT_EVERY == 0 {
-                    // On every in-sync copy's disk when it returns; works on a full disk too.
+                    // When this returns, the commit is on the disks of all in-sync copies. It also works on a
+                    // full disk.
                     member.commit().await?;
                 }
             }
@@ -67,7 +70,8 @@ pub(crate) async fn run(
             }
         }
     }
-    // Commits the same way. The others have its partitions at once, and not only when its session ends.
+    // Commits in the same way, and leaves the group. The other members get the partitions at once. Without
+    // this call, they would get them only when the session ends.
     member.close().await?;
     Ok(read)
 }

@@ -6,8 +6,9 @@
 //! ```
 
 use std::error::Error;
+use std::time::Duration;
 
-use plimsoll_client::{Client, Reason, Record, StartAt, TopicConfig};
+use plimsoll_client::{Client, Reason, Record, StartAt, TopicSettings};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -19,8 +20,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
 pub(crate) async fn run(controllers: Vec<String>) -> Result<usize, Box<dyn Error>> {
     let client = Client::builder().controllers(controllers).build().await?;
 
-    // As many copies as there are storage nodes, at most 3, unless `replicas` says otherwise.
-    let config = TopicConfig { partitions: 3, ..TopicConfig::default() };
+    // As many replicas as there are storage nodes, at most 3, unless `replicas` says otherwise.
+    let week = Duration::from_secs(7 * 24 * 3600);
+    let config = TopicSettings::new().partitions(3).retention(Some(week)).build();
     match client.admin().create_topic("greetings", config).await {
         Ok(_) => {}
         // Created by an earlier run.

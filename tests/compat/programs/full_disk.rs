@@ -1,8 +1,9 @@
-//! An application that goes on when a disk fills.
+//! An application that continues while a disk is full.
 //!
-//! It has orders, which must not be lost, and samples, which may be left out. Orders follow their partition to a node
-//! with room, or wait until there is one. Samples are refused at once where there is no room, and left out until the
-//! cluster has room again. Which disk it is, and how much is missing, is said once.
+//! The application sends orders, which must not be lost, and samples, which may be left out. If the disk of a
+//! partition is full, its orders go to a node with free space, or wait until there is one. Samples are
+//! refused at once, and left out until the cluster has space again. The application prints once which disk is
+//! full and how much space is missing.
 //!
 //! ```sh
 //! plimsoll cluster start --local
@@ -32,30 +33,31 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// What became of everything.
+/// Totals of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// Orders acknowledged.
+    /// Number of acknowledged orders.
     pub(crate) orders: u64,
-    /// Samples acknowledged.
+    /// Number of acknowledged samples.
     pub(crate) samples: u64,
-    /// Samples left out because there was no room.
+    /// Number of samples left out for lack of space.
     pub(crate) left_out: u64,
-    /// Times that a disk was found full.
+    /// Number of times that a disk became full.
     pub(crate) alarms: u64,
 }
 
-/// Sends so many orders, and a sample with each.
+/// Sends `orders` orders, and a sample with each.
 pub(crate) async fn run(
     controllers: Vec<String>,
     topic: &str,
     orders: u64,
 ) -> Result<Report, Box<dyn Error>> {
     let client = Client::builder().controllers(controllers).build().await?;
-    // Reroute is the default: the same partition at its new leader, else wait, until the deadline.
+    // By default, the producer follows a partition to its new leader. Without one, it waits until its
+    // deadline.
     let important = client.producer(topic).deadline(Duration::from_secs(120)).build().await?;
     let optional = client.producer(topic).on_full(OnFull::Fail).build().await?;
-    // Tells of a full disk within a second, also to an application that sends nothing at the moment.
+    // Reports a full disk within a second, even if the application sends nothing.
     let mut changes = client.watch_health();
 
     let mut report = Report::default();
@@ -67,7 +69,7 @@ pub(crate) async fn run(
     while sent < orders || !waiting.is_empty() || !sampled.is_empty() {
         tokio::select! {
             _ = tick.tick(), if sent < orders => {
-                // Accepted as long as the buffer has room: an order is never dropped here.
+                // Waits if the buffer of the producer is full. No order is dropped here.
                 waiting.push(important.send(Record::new(format!("order {sent}")).key("customer 7")).await?);
                 sent += 1;
                 if room {
@@ -83,7 +85,7 @@ pub(crate) async fn run(
             Some(answer) = sampled.next() => match answer {
                 Ok(_) => report.samples += 1,
                 Err(error) => {
-                    // A refusal comes before the news of the cluster's health.
+                    // The refusal of a record can arrive before the new health of the cluster.
                     report.left_out += 1;
                     tell(&error)?;
                 }
@@ -108,7 +110,7 @@ async fn sample(producer: &Producer, number: u64) -> Result<plimsoll_client::Del
     producer.send(Record::new(format!("sample {number}"))).await
 }
 
-/// Says why a sample was refused; any other reason than a lack of room is an error of the application.
+/// Prints the reason for a refused sample. Returns an error if the reason is not lack of space.
 fn tell(error: &ProduceError) -> Result<(), Box<dyn Error>> {
     match (error.reason(), error.space()) {
         (Some(Reason::DiskFull), Some(space)) => {

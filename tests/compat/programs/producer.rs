@@ -1,4 +1,5 @@
-//! A producer: accepts records quickly, learns of each one's fate, and ends with nothing left behind.
+//! A producer: sends records without waiting for each answer, checks the result of each record, and closes
+//! cleanly.
 //!
 //! ```sh
 //! plimsoll cluster start --local
@@ -25,14 +26,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Produces `count` records; how many were acknowledged.
+/// Produces `count` records and returns the number of acknowledged ones.
 pub(crate) async fn run(controllers: Vec<String>, topic: &str, count: u64) -> Result<u64, Box<dyn Error>> {
-    // Every controller is tried at once; one that answers is enough.
+    // The client tries all controllers at once. One answer is enough.
     let client = Client::builder().controllers(controllers).build().await?;
     let producer = client
         .producer(topic)
-        // What is left at the defaults: acks of the whole in-sync set, idempotence, following a partition away from a
-        // full disk.
+        // The other settings keep their defaults: the whole in-sync set acknowledges each record, duplicates
+        // are removed, and a partition is followed to its new leader if a disk is full.
         .linger(Duration::from_millis(5))
         .compression(Compression::Lz4)
         .buffer_bytes(16 << 20)
@@ -45,14 +46,15 @@ pub(crate) async fn run(controllers: Vec<String>, topic: &str, count: u64) -> Re
     for number in 0..count {
         let record =
             Record::new(format!("flight {number}")).key(format!("N{}", number % 100)).header("origin", "EWR");
-        // Resolves when the record is in a batch. It waits only while 16 MiB are under way: that is the backpressure.
+        // Returns when the record is in a batch. Waits only while 16 MiB are in flight. This is the
+        // backpressure.
         deliveries.push(producer.send(record).await?);
-        // Look at what was answered meanwhile, so that no more than a thousand promises are kept.
+        // Read the answers in between, so that no more than 1000 deliveries are kept in memory.
         while deliveries.len() >= 1000 {
             acknowledged += u64::from(settled(deliveries.next().await));
         }
     }
-    // Takes no more, and waits until everything is acknowledged or has failed.
+    // Accepts no more records, and waits until every record is acknowledged or has failed.
     producer.close().await;
     while let Some(delivery) = deliveries.next().await {
         acknowledged += u64::from(settled(Some(delivery)));
@@ -62,7 +64,7 @@ pub(crate) async fn run(controllers: Vec<String>, topic: &str, count: u64) -> Re
 
 type Answer = Result<plimsoll_client::Delivered, plimsoll_client::ProduceError>;
 
-/// Whether the record is safe; if not, says what became of it.
+/// Returns true if the record is acknowledged. Otherwise prints the reason.
 fn settled(answer: Option<Answer>) -> bool {
     let Some(Err(error)) = answer else { return true };
     match (error.outcome(), error.retry_advice()) {

@@ -92,8 +92,7 @@ def main() -> None:
     earlier, present = map(Path, sys.argv[1:])
     folder = Path(tempfile.mkdtemp(prefix="plimsoll-upgrade-"))
     print(f"upgrade: after a failure, the logs stay in {folder}", flush=True)
-    # The earlier version has no flag against rebalancing.
-    source = Cluster(earlier, folder / "source", 1, rebalances=True)
+    source = Cluster(earlier, folder / "source", 1)
     with three_machines(earlier, folder) as cluster, source:
         users = Users(cluster, source)
         with users.busy():

@@ -101,11 +101,15 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
             "--seed" => &mut wanted.first,
             "--from-level" => {
                 let level = given.next().and_then(|value| value.parse().ok()).map(FeatureLevel::from_wire);
-                let level = level.filter(|level| level.is_supported());
-                wanted.from_level =
-                    Some(level.ok_or_else(|| {
-                        format!("--from-level needs a level up to {}", FeatureLevel::NEWEST)
-                    })?);
+                let level =
+                    level.filter(|level| (FeatureLevel::RELEASED..=FeatureLevel::NEWEST).contains(level));
+                wanted.from_level = Some(level.ok_or_else(|| {
+                    format!(
+                        "--from-level needs a level from {} to {}",
+                        FeatureLevel::RELEASED,
+                        FeatureLevel::NEWEST
+                    )
+                })?);
                 continue;
             }
             "--panic" => {

@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use plimsoll_host::Random;
-use plimsoll_proto::feature::{Feature as LevelFeature, FeatureLevel};
-
-use super::upgrade::RELEASED_LEVELS;
+use plimsoll_proto::feature::FeatureLevel;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x6665_6174_7572_652e;
 
-/// One run in this number begins at each released level.
+/// Half of the runs begin at the level of the last release.
 const LEVEL_DRAWS: u64 = 8;
 /// The level is drawn after this number of features. Later features draw after it, so that seeds keep their level.
 const FEATURES_BEFORE_LEVEL: usize = 14;
@@ -88,19 +86,6 @@ impl Feature {
     pub fn of_flag(flag: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|(_, known, _)| *known == flag).map(|(feature, ..)| feature)
     }
-
-    /// False if the level lacks a setting of a topic that the run creates at its start, or the entries that the feature
-    /// is about. Other features wait for their level.
-    fn can_begin_at(self, level: FeatureLevel) -> bool {
-        match self {
-            Self::Compacted | Self::Ledger => level.has(LevelFeature::Compaction),
-            Self::ObjectStore => level.has(LevelFeature::ObjectStore),
-            Self::DiskDrain => level.has(LevelFeature::DiskDrain),
-            Self::Memory => level.has(LevelFeature::MemoryHandover),
-            Self::Kept => level.has(LevelFeature::KeptUnread),
-            _ => true,
-        }
-    }
 }
 
 /// A set of features. It prints as the flags of `simulate` that choose it.
@@ -120,10 +105,7 @@ impl Features {
         let mut features = Self::of(Feature::ALL.iter().take(FEATURES_BEFORE_LEVEL).filter_map(draw));
         let level = random.below(LEVEL_DRAWS);
         features.chosen.extend(Feature::ALL.iter().skip(FEATURES_BEFORE_LEVEL).filter_map(draw));
-        match usize::try_from(level).ok().and_then(|drawn| RELEASED_LEVELS.get(drawn)) {
-            Some(level) => features.upgrading_from(*level),
-            None => features,
-        }
+        if level < LEVEL_DRAWS / 2 { features.upgrading_from(FeatureLevel::RELEASED) } else { features }
     }
 
     /// Every feature.
@@ -136,10 +118,9 @@ impl Features {
         Self { chosen: features.into_iter().collect(), upgrades_from: None }
     }
 
-    /// The run begins at this level and is finalised later. Leaves out the features that can't begin there.
+    /// The run begins at this level and is finalised later.
     #[must_use]
-    pub fn upgrading_from(mut self, level: FeatureLevel) -> Self {
-        self.chosen.retain(|feature| feature.can_begin_at(level));
+    pub fn upgrading_from(self, level: FeatureLevel) -> Self {
         Self { upgrades_from: Some(level), ..self }
     }
 
@@ -167,13 +148,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hundred_seeds_upgrade_kafka_clients_from_each_released_level() {
+    fn a_hundred_seeds_upgrade_kafka_clients_from_the_last_release() {
         let drawn = Vec::from_iter((1..=100).map(Features::drawn));
-        for level in RELEASED_LEVELS {
-            assert!(
-                drawn.iter().any(|features| features.first_level() == level && features.has(Feature::Kafka))
-            );
-        }
+        let is_upgrade = |features: &Features| features.upgrades_from == Some(FeatureLevel::RELEASED);
+        assert!(drawn.iter().any(|features| is_upgrade(features) && features.has(Feature::Kafka)));
     }
 
     #[test]

@@ -16,7 +16,6 @@ use plimsoll_client::{AlterTopicRequest, Client, ConsumedRecord, FlushPolicy, Re
 use plimsoll_mirror::{
     Account, Kind, Mirror, OwnRecords, Progress, RunOptions, Selection, SourceSettings, State,
 };
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::copies;
@@ -25,7 +24,6 @@ use super::observer::{BATCH_BYTES_MAX, MIN_IN_SYNC, Observer, PARTITIONS, Proble
 use super::second_cluster::SecondCluster;
 use super::told::Phase;
 use super::transactions::OUTPUT;
-use super::upgrade;
 
 pub(super) const INBOUND: &str = "inbound";
 const GROUP: &str = "moving";
@@ -48,7 +46,6 @@ struct Mirrors<'a> {
 
 /// Mirrors, promotes and compares. Ends some time after `is_still` has told that the main topics get no more records.
 pub(super) async fn run(observer: &Observer, is_still: &Cell<bool>) -> Result<(), Problem> {
-    upgrade::await_feature(&observer.host, &observer.told, Feature::Mirrors).await;
     let second = Box::pin(SecondCluster::start(&observer.host, 7011, None)).await?;
     let mirrors = Mirrors { observer, second, committed: Cell::default() };
     futures::future::try_join(Box::pin(mirrors.move_in()), Box::pin(mirrors.move_out(is_still))).await?;
@@ -172,9 +169,6 @@ impl Mirrors<'_> {
         });
         tokio::select! { biased; result = copied => result?, never = self.keep_running(new) => never }
         self.compare(INBOUND, 0, 0).await?;
-        if !observer.client.metadata().feature_level.has(Feature::MirrorNotes) {
-            return Ok(());
-        }
 
         let chosen = Selection { topics: Some(INBOUND.parse()?), ..Selection::default() };
         plimsoll_mirror::promote_by_force(&observer.host, standby, &chosen, false).await?;

@@ -14,7 +14,7 @@ use super::features::Feature;
 use super::object_store::ObjectStore;
 use super::observer::{COMPARED, Observer, Problem, TOPIC};
 use super::second_cluster::SecondCluster;
-use super::{compacted, tiered, upgrade};
+use super::{compacted, tiered};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const LIMIT_ACTS_WITHIN: Duration = Duration::from_secs(1);
@@ -37,8 +37,7 @@ impl<'a> Recovery<'a> {
 
     /// Turns the features on, and loses objects at some moment of the faults.
     pub(super) async fn work(&self) -> Result<(), Problem> {
-        let Observer { host, client, told, .. } = self.observer;
-        upgrade::await_feature(host, told, plimsoll_proto::feature::Feature::Backup).await;
+        let Observer { host, client, .. } = self.observer;
         let configure =
             async || Ok(client.admin().configure_object_store(Some(true), Some(INTERVAL), false).await?);
         copies::retry(self.observer, "begin the back-up", configure).await?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
-use plimsoll_client::{Client, Offset, PartitionId, Reason};
+use plimsoll_client::{Client, Offset, PartitionId};
 use plimsoll_tests::{Layout, LocalCluster, eventually, skip};
 
 use super::{LIMIT, may_not, partitions_of, spread, topic};
@@ -65,11 +65,11 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn ten_thousand_groups_fit_a_gibibyte_after_the_level_is_raised() -> anyhow::Result<()> {
+    async fn ten_thousand_groups_fit_a_gibibyte() -> anyhow::Result<()> {
         let layout = Layout { controllers: 1, spus: 1, disk_bytes: Some(1 << 30) };
-        let mut cluster = match LocalCluster::start_with(layout, &["--feature-level", "1"], &[]) {
+        let mut cluster = match LocalCluster::start_with(layout, &[], &[]) {
             Err(error) if may_not(&error) => {
-                skip("ten_thousand_groups_fit_a_gibibyte_after_the_level_is_raised", &format!("{error:#}"));
+                skip("ten_thousand_groups_fit_a_gibibyte", &format!("{error:#}"));
                 return Ok(());
             }
             started => started?,
@@ -81,28 +81,10 @@ mod long {
             let (group, offsets) = (client.group(format!("{n:036}")), offsets.clone());
             async move { group.reset(offsets).await }
         };
-        let mut groups = 0;
-        let full = loop {
-            match commit(groups).await {
-                Ok(()) => groups += 1,
-                Err(error) => break error,
-            }
-            ensure!(groups < 1000, "at the first level nothing grows");
-        };
-        assert_eq!(full.reason(), Some(Reason::OffsetsFull), "{full}");
-        let warns = async |expected: bool| {
-            let health = cluster.command(&["cluster", "health"]).await?;
-            ensure!(health.stdout.contains("OFFSETS_NEARFULL") == expected, "{health:?}");
-            Ok(())
-        };
-        eventually(LIMIT, "health warns", || warns(true)).await?;
-        let raised = cluster.command(&["cluster", "finalize"]).await?;
-        assert_eq!(raised.code, Some(0), "{raised:?}");
-        eventually(LIMIT, "the warning ends", || warns(false)).await?;
-
-        let commits = futures::stream::iter(groups..10_000).map(commit).buffer_unordered(16);
+        let commits = futures::stream::iter(0..10_000).map(commit).buffer_unordered(16);
         commits.try_collect::<()>().await.with_context(|| cluster.logs())?;
-        warns(false).await?;
+        let health = cluster.command(&["cluster", "health"]).await?;
+        ensure!(!health.stdout.contains("OFFSETS_NEARFULL"), "{health:?}");
         cluster.spu(1).kill();
         cluster.spu(1).start()?;
         has_groups(&client, 10_000).await?;

@@ -160,24 +160,20 @@ async fn a_new_topic_refuses_a_time_that_is_more_than_an_hour_ahead() {
 }
 
 #[tokio::test]
-async fn an_upgraded_cluster_gets_its_missing_copies_with_one_command() {
+async fn a_cluster_gets_its_missing_copies_with_one_command() {
     let layout = Layout { controllers: 1, spus: 3, disk_bytes: None };
-    let mut cluster = LocalCluster::start_with(layout, &["--feature-level", "1"], &[]).expect("it starts");
+    let mut cluster = LocalCluster::start_with(layout, &[], &[]).expect("it starts");
     let client = cluster.online().await.expect("online");
     fill(&cluster, &client, 2).await;
     fill(&cluster, &client, 3).await;
-    refused(&cluster.command(&["topic", "create", "t"]).await.expect("it runs"), 1, "cluster finalize");
     notes(&cluster, "topic create t --partitions 2 --replicas 1").await;
     let t = Recorded::of(&client, "t").await;
     t.produce(0, 100).await;
     let committed = commit(&client, 7).await;
-    has(&client, OFFSETS_TOPIC, 1, &[1]).await;
+    has(&client, OFFSETS_TOPIC, 3, &[1]).await;
     let found = health(&cluster).await;
-    assert!(found.contains("TOPIC_FEW_COPIES") && found.contains("OFFSETS_FEW_COPIES"), "{found}");
+    assert!(found.contains("TOPIC_FEW_COPIES"), "{found}");
 
-    let early = cluster.command(&["topic", "add-replicas", "--all"]).await.expect("it runs");
-    refused(&early, 1, "cluster finalize");
-    notes(&cluster, "cluster finalize").await;
     notes(&cluster, "disk drill --spu 2 --end").await;
     let planned = json(&cluster, &["topic", "add-replicas", "t", "--dry-run"]).await;
     assert_eq!((planned["topics"][0]["added"].as_u64(), replicas(&client, "t", 0)), (Some(4), vec![1]));

@@ -7,7 +7,6 @@ use kafka_protocol::messages::TransactionalId;
 use plimsoll_history::Payload;
 use plimsoll_history::transactions::Event;
 use plimsoll_host::Host;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::Offset;
 
 use super::client::{BACKOFF, KafkaClient};
@@ -20,7 +19,6 @@ use super::{HOSTS, INPUT, OUTPUT, OUTPUTS, partition_id};
 use crate::simulation::observer::Problem;
 use crate::simulation::told::Phase;
 use crate::simulation::transactions::{STILL_MAX, Whim};
-use crate::simulation::upgrade;
 
 pub(super) const GROUP: &str = "kafka-copiers";
 /// With these codes a coordinator ends a producer that another one has replaced, or whose transaction has timed out.
@@ -49,7 +47,6 @@ impl Setback {
 
 /// Runs one program after the other, until the group has committed the ends.
 pub(super) async fn run(client: &KafkaClient, protocol: Protocol, host_number: u64) -> Result<(), Problem> {
-    upgrade::await_feature(&client.host, &client.told, Feature::Transactions).await;
     loop {
         let takes_other_id = client.told.borrow().phase < Phase::Drain && client.host.random.below(6) == 0;
         let number = if takes_other_id { HOSTS - 1 - host_number } else { host_number };

@@ -27,7 +27,6 @@ use futures::future::{FutureExt as _, try_join_all};
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
 use plimsoll_history::{Event, History, Payload, check, transactions};
 use plimsoll_host::Host;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::settings::group::SESSION_TIMEOUT;
 
@@ -198,14 +197,12 @@ async fn read_outputs(client: &KafkaClient) -> Result<(), Problem> {
 
 /// Lets the clients begin, and judges them after the faults.
 pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
-    if observer.told.borrow().plan.features.first_level().has(Feature::ClusterSettings) {
-        for group in [consumers::GROUP, copiers::GROUP] {
-            observer
-                .client
-                .group(group)
-                .configure(&[(SESSION_TIMEOUT.name, Some(&SESSION_MS.to_string()))], false)
-                .await?;
-        }
+    for group in [consumers::GROUP, copiers::GROUP] {
+        observer
+            .client
+            .group(group)
+            .configure(&[(SESSION_TIMEOUT.name, Some(&SESSION_MS.to_string()))], false)
+            .await?;
     }
     observer.told.borrow_mut().kafka.is_prepared = true;
     while observer.told.borrow().phase < Phase::Drain {

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use plimsoll_client::{Offset, Record, Verdict, Worker};
 use plimsoll_host::Random;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1::Reason;
 
 use super::PACE;
 use crate::simulation::copies::retry;
 use crate::simulation::observer::{Observer, Problem};
 use crate::simulation::told::Phase;
-use crate::simulation::upgrade;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x6772_6f77_696e_672e;
@@ -27,7 +25,6 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Adds the partitions one by one, and deletes the topic when the worker has got all their jobs.
 pub(in crate::simulation) async fn run(observer: &Observer) -> Result<(), Problem> {
-    upgrade::await_feature(&observer.host, &observer.told, Feature::GrowingQueues).await;
     let random = Random::seeded(observer.told.borrow().seed ^ APART);
     let group = observer.client.group(GROUP);
     let settings =

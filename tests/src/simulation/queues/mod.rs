@@ -10,12 +10,11 @@ use std::time::Duration;
 use checker::{Checker, DELIVERIES_MAX, Place};
 use futures::future::try_join_all;
 use plimsoll_client::{ConsumedRecord, Job, Verdict, Worker};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::Offset;
 
 use super::observer::{Observer, Problem, TOPIC};
 use super::transactions::OUTPUT;
-use super::{compacted, copies, ledger, upgrade};
+use super::{compacted, copies, ledger};
 
 pub(super) const LETTERS: &str = "letters";
 const GROUP: &str = "workers";
@@ -31,7 +30,6 @@ struct Queues<'a> {
 
 /// Works and judges. Ends some time after `is_still` has told that the topics get no more records.
 pub(super) async fn run(observer: &Observer, is_still: &Cell<bool>) -> Result<(), Problem> {
-    upgrade::await_feature(&observer.host, &observer.told, Feature::Queues).await;
     copies::retry(observer, "configure the queue", async || configure(observer).await).await?;
     let topics = [TOPIC, OUTPUT, compacted::TOPIC, ledger::TOPIC].into_iter();
     let topics = topics.filter(|name| observer.client.topic_id(name).is_some()).collect();

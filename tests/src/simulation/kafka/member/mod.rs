@@ -12,7 +12,6 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_history::Event;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::Offset;
 
 use super::client::{BACKOFF, KafkaClient};
@@ -71,10 +70,7 @@ impl<'a> Member<'a> {
         protocol: Protocol,
         host_number: u64,
     ) -> Self {
-        // A cluster without settings for groups would wait 45 s for a crashed member. So its successor takes its id.
-        let has_short_sessions =
-            client.told.borrow().plan.features.first_level().has(Feature::ClusterSettings);
-        let life = if has_short_sessions { client.host.random.next_u64() } else { 0 };
+        let life = client.host.random.next_u64();
         let id = match protocol {
             Protocol::Classic => String::new(),
             Protocol::Consumer => format!("{host_number}-{life:x}"),
