@@ -1,4 +1,4 @@
-//! The two messages for a rule. [`Acl`] can express every rule. [`AccessRule`] has those that older programs know.
+//! The two messages for a rule. [`Acl`] can express every rule. [`AccessRule`] has the plain ones.
 
 use std::fmt;
 

@@ -23,7 +23,7 @@ pub struct AccessRule {
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     /// A topic name, a beginning of names followed by "*", or "*" for all topics but those of the system. Empty if the
-    /// rule is not about topics. From feature level 5 on, "transactional-id:" before such a pattern makes the rule one about
+    /// rule is not about topics. "transactional-id:" before such a pattern makes the rule one about
     /// transactional ids. No topic has a ':' in its name.
     #[prost(string, tag = "2")]
     pub topic: ::prost::alloc::string::String,
@@ -33,7 +33,7 @@ pub struct AccessRule {
     #[prost(enumeration = "Operation", repeated, tag = "4")]
     pub allow: ::prost::alloc::vec::Vec<i32>,
 }
-/// A rule that may also deny, name a host, or be for a group of users. These three need feature level 12. Lists have all other
+/// A rule that may also deny, name a host, or be for a group of users. Lists have all other
 /// rules as `AccessRule`.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -85,7 +85,6 @@ pub struct TokenIssuer {
     /// Stands before the names of its users and groups, so that they differ from all others.
     #[prost(string, tag = "8")]
     pub prefix: ::prost::alloc::string::String,
-    /// The following fields need feature level 15.
     /// Values that count like `audience`.
     #[prost(string, repeated, tag = "9")]
     pub more_audiences: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -101,7 +100,7 @@ pub struct TokenIssuer {
     #[prost(enumeration = "AcceptedTokens", tag = "13")]
     pub accepted_tokens: i32,
 }
-/// Tells how servers find out who calls. From feature level 12 on.
+/// Tells how servers find out who calls.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LoginSettings {
@@ -156,7 +155,6 @@ pub struct User {
     pub stored_key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "5")]
     pub server_key: ::prost::bytes::Bytes,
-    /// Controllers keep it from feature level 3 on.
     #[prost(message, optional, tag = "160")]
     pub sha512: ::core::option::Option<ScramCredential>,
 }
@@ -395,7 +393,7 @@ pub enum Operation {
     Group = 7,
     /// Everything, on everything.
     Admin = 8,
-    /// The following operations need feature level 3. Kafka's ACLs tell them apart.
+    /// Kafka's ACLs tell the following operations apart.
     /// Every operation on these topics or groups, or on the cluster. This is less than `ADMIN`.
     All = 160,
     /// Add partitions to a topic with Kafka's protocol. `ALTER` includes this.
@@ -963,7 +961,7 @@ pub struct TopicConfig {
     #[prost(uint64, tag = "5")]
     pub retention_bytes: u64,
     /// Largest size of all partitions together, counting one copy of each; 0 for no limit. Beyond it, the largest
-    /// partitions lose their oldest records. Needs feature level 2.
+    /// partitions lose their oldest records.
     #[prost(uint64, tag = "105")]
     pub retention_topic_bytes: u64,
     /// 0 selects the node's default.
@@ -990,8 +988,7 @@ pub struct TopicConfig {
     /// Every record must have a key. True if the Kafka setting cleanup.policy has "compact".
     #[prost(bool, tag = "14")]
     pub needs_keys: bool,
-    /// The leader gives each record the time of its append instead of the time that its producer gave. Needs feature
-    /// level 3, as do the next two fields.
+    /// The leader gives each record the time of its append instead of the time that its producer gave.
     #[prost(bool, tag = "140")]
     pub log_append_time: bool,
     /// The leader refuses a record whose time is more than this before its own clock; 0 for no limit. Does not apply
@@ -1004,7 +1001,7 @@ pub struct TopicConfig {
     /// If not 0, the topic stores consumer offsets, in areas that begin with this size. Only controllers set it.
     #[prost(uint64, tag = "20")]
     pub offsets_area_bytes: u64,
-    /// Tells which records are removed. This field and the next four need feature level 4 unless they have their defaults.
+    /// Tells which records are removed.
     #[prost(enumeration = "CleanupPolicy", tag = "170")]
     pub cleanup_policy: i32,
     /// Time for which a tombstone stays after it was first cleaned. Absent for the default of 24 hours.
@@ -1020,7 +1017,7 @@ pub struct TopicConfig {
     #[prost(uint32, optional, tag = "174")]
     pub min_cleanable_dirty_ppm: ::core::option::Option<u32>,
     /// Old records move to the object store of the cluster. Retention then counts the records in both places. The topic
-    /// can't be compacted. Needs feature level 6.
+    /// can't be compacted.
     #[prost(bool, tag = "175")]
     pub remote_storage: bool,
     /// Uploaded records leave the disks at this age; 0 keeps them while there is room.
@@ -1034,14 +1031,14 @@ pub struct TopicConfig {
     /// knows the others. Set all bits to take no default of the cluster.
     #[prost(uint64, tag = "178")]
     pub kept_empty: u64,
-    /// A topic with `remote_storage` uploads no further records. This field and the next need feature level 11.
+    /// A topic with `remote_storage` uploads no further records.
     #[prost(bool, tag = "179")]
     pub uploads_paused: bool,
     /// A filling disk never turns `remote_storage` on.
     #[prost(bool, tag = "180")]
     pub never_spills: bool,
     /// A size limit deletes only records that all groups have read. If that is not enough, the topic refuses its producers
-    /// with TOPIC_FULL. This field and the next two need feature level 15.
+    /// with TOPIC_FULL.
     #[prost(bool, tag = "182")]
     pub keeps_unread: bool,
     #[prost(enumeration = "TopicCompression", tag = "183")]
@@ -1550,7 +1547,7 @@ impl TopicCompression {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum CleanupPolicy {
-    /// Retention deletes the oldest records. A topic that got Kafka's policy "compact" below feature level 4 also has this
+    /// Retention deletes the oldest records. A topic that got Kafka's policy "compact" in an early version also has this
     /// value, together with `needs_keys`. It is not cleaned until its policy is set again.
     Delete = 0,
     /// Cleaning removes the records that a later one with the same key replaces. The topic can have no limits of retention.
@@ -2423,11 +2420,11 @@ pub struct MirrorProgress {
     /// For each partition: 1 plus the source's leader epoch of its last batch; 0 before the first one.
     #[prost(uint32, repeated, tag = "10")]
     pub source_epochs: ::prost::alloc::vec::Vec<u32>,
-    /// At this time, each partition and the commits were complete, or made progress. From feature level 15 on.
+    /// At this time, each partition and the commits were complete, or made progress.
     #[prost(uint64, optional, tag = "11")]
     pub moved_ms: ::core::option::Option<u64>,
 }
-/// The facts about a copy that a restart of its mirror must not forget. They last as long as the topic. Needs feature level 15.
+/// The facts about a copy that a restart of its mirror must not forget. They last as long as the topic.
 /// In a request, a field that is left out stays as it is.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2490,7 +2487,7 @@ pub struct MirrorShortfall {
     #[prost(string, tag = "5")]
     pub group: ::prost::alloc::string::String,
 }
-/// Checksums of the ACLs that mirrors have copied from one source. No mirror copies one of them again. Needs feature level 15.
+/// Checksums of the ACLs that mirrors have copied from one source. No mirror copies one of them again.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopiedAcls {
@@ -2636,7 +2633,7 @@ pub mod mirror_log_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The service of a storage node for `plimsoll mirror`. Needs feature level 13.
+    /// The service of a storage node for `plimsoll mirror`.
     #[derive(Debug, Clone)]
     pub struct MirrorLogClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2812,7 +2809,7 @@ pub struct GroupSettings {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// For the settings of dead letters: the user who gave each value. From feature level 15 on.
+    /// For the settings of dead letters: the user who gave each value.
     #[prost(btree_map = "string, message", tag = "2")]
     pub authors: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -2831,7 +2828,7 @@ pub struct SettingAuthor {
     #[prost(string, tag = "3")]
     pub address: ::prost::alloc::string::String,
 }
-/// Settings that belong to no single topic or server. From feature level 10 on.
+/// Settings that belong to no single topic or server.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterSettings {
@@ -2842,7 +2839,7 @@ pub struct ClusterSettings {
         ::prost::alloc::string::String,
         GroupSettings,
     >,
-    /// Values for the settings that a share group leaves out, by their Kafka names. From feature level 15 on.
+    /// Values for the settings that a share group leaves out, by their Kafka names.
     #[prost(btree_map = "string, string", tag = "3")]
     pub group_defaults: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -2890,7 +2887,6 @@ pub struct SettingChanges {
     pub topic_defaults: ::prost::alloc::vec::Vec<TopicDefaultChange>,
     #[prost(message, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<GroupSettingChange>,
-    /// Needs feature level 15.
     #[prost(message, repeated, tag = "3")]
     pub group_defaults: ::prost::alloc::vec::Vec<GroupDefaultChange>,
 }
@@ -2955,7 +2951,7 @@ pub struct VolumeInfo {
     /// Time of that entry, in milliseconds since 1970.
     #[prost(uint64, tag = "7")]
     pub since_ms: u64,
-    /// True if an operator wants all replicas to leave this volume. From feature level 15 on.
+    /// True if an operator wants all replicas to leave this volume.
     #[prost(bool, tag = "8")]
     pub is_drained: bool,
 }
@@ -3044,7 +3040,7 @@ pub struct PartitionInfo {
     /// True if somebody has chosen the nodes. The controllers then move replicas only to end an outage, or for a drain.
     #[prost(bool, tag = "24")]
     pub is_placed_by_hand: bool,
-    /// The last time that the log may have come back shorter. From feature level 15 on.
+    /// The last time that the log may have come back shorter.
     #[prost(message, optional, boxed, tag = "25")]
     pub shortened: ::core::option::Option<::prost::alloc::boxed::Box<ShortenedLog>>,
 }
@@ -3094,17 +3090,17 @@ pub struct TopicInfo {
     #[prost(bool, tag = "5")]
     pub was_not_synced: bool,
     /// Settings that Kafka clients gave, by their Kafka names, with the values as given. `config` has their effect. A
-    /// change of `config` by other clients removes the settings that it overrides. Empty below feature level 3.
+    /// change of `config` by other clients removes the settings that it overrides.
     #[prost(btree_map = "string, string", tag = "140")]
     pub kafka_settings: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
     /// The defaults of the cluster when the topic was created. `config` has their effect. If this field is present,
-    /// `kafka_settings` has `min.insync.replicas` whenever any client gave that number. From feature level 10 on.
+    /// `kafka_settings` has `min.insync.replicas` whenever any client gave that number.
     #[prost(message, optional, tag = "141")]
     pub inherited: ::core::option::Option<TopicDefaults>,
-    /// Present if a mirror has created the topic. From feature level 13 on.
+    /// Present if a mirror has created the topic.
     #[prost(message, optional, boxed, tag = "142")]
     pub mirror: ::core::option::Option<::prost::alloc::boxed::Box<TopicMirror>>,
 }
@@ -3220,7 +3216,7 @@ pub struct RemoteLog {
     pub first_bytes: u64,
     #[prost(uint64, tag = "10")]
     pub first_appended_ms: u64,
-    /// Number of offsets whose objects are missing or damaged. This field and the next ones need feature level 11.
+    /// Number of offsets whose objects are missing or damaged.
     #[prost(uint64, tag = "11")]
     pub lost_records: u64,
     /// The copy of a compacted log may lack tombstones below this offset, and has no value that they deleted.
@@ -3242,11 +3238,10 @@ pub struct ObjectStoreInfo {
     /// Present while a storage node can't use the store.
     #[prost(message, optional, tag = "3")]
     pub fault: ::core::option::Option<ObjectStoreFault>,
-    /// The latest claim of the cluster. From feature level 7 on.
+    /// The latest claim of the cluster.
     #[prost(message, optional, tag = "4")]
     pub claim: ::core::option::Option<StoreClaim>,
-    /// The folder that the cluster has taken over. Empty if its folder is its own id. This field and the next ones need
-    /// feature level 11.
+    /// The folder that the cluster has taken over. Empty if its folder is its own id.
     #[prost(bytes = "bytes", tag = "5")]
     pub folder: ::prost::bytes::Bytes,
     /// The cluster writes and deletes no object.
@@ -3261,7 +3256,7 @@ pub struct ObjectStoreInfo {
     /// The folder of a recovery that has begun and has not ended. Otherwise empty.
     #[prost(bytes = "bytes", tag = "9")]
     pub recovering_from: ::prost::bytes::Bytes,
-    /// The cluster turns clients away until a recovery has ended. This field and the next ones need feature level 15.
+    /// The cluster turns clients away until a recovery has ended.
     #[prost(bool, tag = "10")]
     pub awaits_recovery: bool,
     /// The folder of the recovery that has ended. Otherwise empty.
@@ -3294,7 +3289,7 @@ pub struct BackupState {
     pub behind_ms: u64,
     #[prost(uint32, tag = "6")]
     pub behind_spu_id: u32,
-    /// See `BackupCatalog`. From feature level 15 on.
+    /// See `BackupCatalog`.
     #[prost(uint64, tag = "7")]
     pub records_ms: u64,
 }
@@ -3450,7 +3445,7 @@ pub enum MoveCause {
     Drain = 2,
     /// The replica's volume is short of space.
     Relief = 3,
-    /// The replica's node or volume has been away for a long time. From feature level 9 on, as are the next ones.
+    /// The replica's node or volume has been away for a long time.
     Rebuild = 4,
     /// Two replicas share a rack.
     Racks = 5,
@@ -3711,7 +3706,7 @@ pub struct BackupCatalog {
     pub interval_ms: u64,
     #[prost(uint32, tag = "8")]
     pub feature_level: u32,
-    /// It has all topics and records from before this time. Later offsets of groups must not be recovered. 0 below feature level 15.
+    /// It has all topics and records from before this time. Later offsets of groups must not be recovered. 0 in a catalog of version 0.2.
     #[prost(uint64, tag = "9")]
     pub records_ms: u64,
 }
@@ -3759,7 +3754,7 @@ pub mod change_backup_request {
         /// Ends the recovery with these users and permissions.
         #[prost(message, tag = "9")]
         Finish(super::Access),
-        /// These three need feature level 15. As `saved_ms`, with both times of the catalog.
+        /// As `saved_ms`, with both times of the catalog.
         #[prost(message, tag = "10")]
         Saved(super::BackupProgress),
         /// Sets the users and permissions of the back-up, before its first topic.
@@ -4189,7 +4184,7 @@ pub mod queue_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Queues: groups whose members take single records and acknowledge each. Needs feature level 14.
+    /// Queues: groups whose members take single records and acknowledge each.
     #[derive(Debug, Clone)]
     pub struct QueueClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4421,7 +4416,7 @@ pub mod queue_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Queue", "DescribeQueue"));
             self.inner.unary(req, path, codec).await
         }
-        /// For storage nodes, at the coordinator: a leader begins a partition for which the group has no state. Needs feature level 15.
+        /// For storage nodes, at the coordinator: a leader begins a partition for which the group has no state.
         /// EXPECTATION_FAILED if the group has no members.
         pub async fn begin_queue(
             &mut self,
@@ -5792,7 +5787,7 @@ pub mod control_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Control", "ChangeRemote"));
             self.inner.unary(req, path, codec).await
         }
-        /// Reports the progress of the back-up, or takes a step of a recovery. Needs feature level 11.
+        /// Reports the progress of the back-up, or takes a step of a recovery.
         pub async fn change_backup(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeBackupRequest>,
@@ -6064,10 +6059,9 @@ pub struct AlterTopicRequest {
     #[prost(uint32, optional, tag = "174")]
     pub min_cleanable_dirty_ppm: ::core::option::Option<u32>,
     /// If it is set and the topic has another configuration, the answer is EXPECTATION_FAILED. Storage nodes set this
-    /// field and the next one for their Kafka clients. Controllers below feature level 3 may ignore it.
+    /// field and the next one for their Kafka clients.
     #[prost(message, optional, tag = "143")]
     pub expected: ::core::option::Option<TopicConfig>,
-    /// Needs feature level 3.
     #[prost(message, optional, tag = "144")]
     pub kafka_settings: ::core::option::Option<KafkaSettingsChange>,
     #[prost(bool, optional, tag = "175")]
@@ -6080,7 +6074,7 @@ pub struct AlterTopicRequest {
     pub uploads_paused: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "180")]
     pub never_spills: ::core::option::Option<bool>,
-    /// Allows `remote_storage = false`, which deletes the records that the disks have evicted. Needs feature level 11.
+    /// Allows `remote_storage = false`, which deletes the records that the disks have evicted.
     #[prost(bool, tag = "181")]
     pub deletes_evicted: bool,
     #[prost(bool, optional, tag = "182")]
@@ -6106,7 +6100,7 @@ pub struct AddPartitionsRequest {
     /// New number of partitions. The current number changes nothing.
     #[prost(uint32, tag = "2")]
     pub total: u32,
-    /// Nodes of each new partition. If it is empty, the controllers choose. Needs feature level 3.
+    /// Nodes of each new partition. If it is empty, the controllers choose.
     #[prost(message, repeated, tag = "140")]
     pub nodes: ::prost::alloc::vec::Vec<PartitionNodes>,
 }
@@ -6234,14 +6228,13 @@ pub struct ReassignRequest {
     /// Cancel the move in progress. `to` must be empty.
     #[prost(bool, tag = "5")]
     pub cancel: bool,
-    /// Move only the replica of this node, to this other volume of the node. `to` must be empty. Needs feature level 9.
+    /// Move only the replica of this node, to this other volume of the node. `to` must be empty.
     #[prost(message, optional, tag = "6")]
     pub volume: ::core::option::Option<ReplicaAssignment>,
     /// Move nothing, but let the controllers move this partition again although it was placed by hand.
     #[prost(bool, tag = "7")]
     pub release: bool,
     /// Allows fewer replicas than the topic's `min_in_sync`, unless a user gave that number. It then falls for the whole topic.
-    /// From feature level 10 on.
     #[prost(bool, tag = "140")]
     pub may_lower_minimum: bool,
 }
@@ -6410,7 +6403,7 @@ pub struct CreateTopicRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub config: ::core::option::Option<TopicConfig>,
-    /// Nodes of each partition. If it is empty, the controllers choose. Needs feature level 3, as does the next field.
+    /// Nodes of each partition. If it is empty, the controllers choose.
     #[prost(message, repeated, tag = "140")]
     pub nodes: ::prost::alloc::vec::Vec<PartitionNodes>,
     /// See `TopicInfo.kafka_settings`.
@@ -6419,7 +6412,7 @@ pub struct CreateTopicRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Makes the topic a mirrored one. Controllers below feature level 13 may ignore it.
+    /// Makes the topic a mirrored one.
     #[prost(message, optional, boxed, tag = "142")]
     pub mirror: ::core::option::Option<::prost::alloc::boxed::Box<TopicMirror>>,
 }
@@ -6649,7 +6642,7 @@ pub struct ClusterEvent {
     /// Cluster time at which the leader proposed the entry.
     #[prost(uint64, tag = "11")]
     pub time_ms: u64,
-    /// The client that asked for it, from feature level 12 on. Both are empty if the cluster acted by itself.
+    /// The client that asked for it. Both are empty if the cluster acted by itself.
     #[prost(string, tag = "12")]
     pub user: ::prost::alloc::string::String,
     #[prost(string, tag = "13")]
@@ -6676,7 +6669,7 @@ pub struct ListEventsResponse {
     /// The newest event that this controller no longer has. If its index is above `after_index`, the list lacks events.
     #[prost(message, optional, tag = "2")]
     pub newest_dropped: ::core::option::Option<DroppedEvent>,
-    /// The same among the events that tell who changed what. From feature level 15 on, the controllers keep these longer.
+    /// The same among the events that tell who changed what. The controllers keep these longer.
     #[prost(message, optional, tag = "3")]
     pub newest_dropped_change: ::core::option::Option<DroppedEvent>,
     /// Raft index of the newest event, even if the limit left it out or the caller may not see it.
@@ -7141,7 +7134,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "SetSpuDuty"));
             self.inner.unary(req, path, codec).await
         }
-        /// Moves all replicas off one volume and keeps new ones away, or ends that. Needs feature level 15.
+        /// Moves all replicas off one volume and keeps new ones away, or ends that.
         pub async fn drain_volume(
             &mut self,
             request: impl tonic::IntoRequest<super::DrainVolumeRequest>,
@@ -7240,7 +7233,6 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ListMoves"));
             self.inner.unary(req, path, codec).await
         }
-        /// Needs feature level 9.
         pub async fn pause_moves(
             &mut self,
             request: impl tonic::IntoRequest<super::PauseMovesRequest>,
@@ -7440,7 +7432,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ListQuotas"));
             self.inner.unary(req, path, codec).await
         }
-        /// Sets and removes limits for the bytes per second of clients. Needs feature level 3.
+        /// Sets and removes limits for the bytes per second of clients.
         pub async fn change_quotas(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeQuotasRequest>,
@@ -7509,7 +7501,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "DescribeGroupDefaults"));
             self.inner.unary(req, path, codec).await
         }
-        /// Changes defaults for new topics, and settings of groups. Needs feature level 10.
+        /// Changes defaults for new topics, and settings of groups.
         pub async fn change_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeSettingsRequest>,
@@ -7534,7 +7526,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ChangeSettings"));
             self.inner.unary(req, path, codec).await
         }
-        /// Turns spilling and the back-up on or off. Needs feature level 11.
+        /// Turns spilling and the back-up on or off.
         pub async fn configure_object_store(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfigureObjectStoreRequest>,
@@ -7684,7 +7676,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ListMirrors"));
             self.inner.unary(req, path, codec).await
         }
-        /// Stores the progress of a mirror, or promotes its topics. Needs feature level 13.
+        /// Stores the progress of a mirror, or promotes its topics.
         pub async fn change_mirrors(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeMirrorsRequest>,
@@ -7848,8 +7840,8 @@ pub struct FetchOpen {
     /// A name that the client gives itself. It selects the quota.
     #[prost(string, tag = "150")]
     pub client_id: ::prost::alloc::string::String,
-    /// The highest feature level whose batches the client can read. From 4 on, a batch may have fewer records than
-    /// offsets, or none. A client with a lower level gets UNSUPPORTED_PROTOCOL in place of such a batch.
+    /// Set it to 5. Servers of version 0.3 otherwise refuse to send a batch that has fewer records than offsets. Later
+    /// servers ignore it.
     #[prost(uint32, tag = "170")]
     pub format_level: u32,
 }
@@ -8559,7 +8551,7 @@ pub mod transaction_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Transactions. They need feature level 5. A transactional id determines a partition of the internal topic
+    /// Transactions. A transactional id determines a partition of the internal topic
     /// `__offsets`, as the name of a group does. The leader of that partition coordinates the id. Other nodes answer
     /// NOT_LEADER and name the leader. Every call is safe to repeat.
     #[derive(Debug, Clone)]
@@ -9938,7 +9930,7 @@ pub mod volumes_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Volumes", "CheckObjectStore"));
             self.inner.unary(req, path, codec).await
         }
-        /// Fills an unused cluster from a back-up in its object store. Needs feature level 11.
+        /// Fills an unused cluster from a back-up in its object store.
         pub async fn recover(
             &mut self,
             request: impl tonic::IntoRequest<super::RecoverRequest>,

@@ -98,7 +98,7 @@ pub struct DeadRecord {
     pub is_rejected: bool,
 }
 
-/// Records before the start whose dead letters are not written yet, in ascending order. Needs feature level 15.
+/// Records before the start whose dead letters are not written yet, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PostponedLetters {
     records: Vec<DeadRecord>,

@@ -1,4 +1,4 @@
-//! The minimum of in-sync replicas, from feature level 10 on (`docs/rfcs/0054-defaults.md`). Pure.
+//! The minimum of in-sync replicas (`docs/rfcs/0054-defaults.md`). Pure.
 
 use super::table::MIN_IN_SYNC;
 use crate::topic::{KafkaSettings, default_min_in_sync};
