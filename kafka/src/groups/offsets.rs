@@ -376,8 +376,10 @@ mod tests {
     use crate::tests::sample;
 
     async fn commit(wire: &mut Wire, version: i16, offset: i64, metadata: &str) -> i16 {
+        // Without the epoch, a restart would lower an offset that lies beyond the end of the log.
         let partition = OffsetCommitRequestPartition::default()
             .with_committed_offset(offset)
+            .with_committed_leader_epoch(1)
             .with_committed_metadata(Some(text(metadata)));
         let topic =
             OffsetCommitRequestTopic::default().with_name(name_of(TOPIC)).with_partitions(vec![partition]);

@@ -36,7 +36,9 @@ fn commits(answer: &FetchResponse) -> Vec<Option<i64>> {
 }
 
 async fn commit(broker: &TestBroker, offset: u64) {
-    let offset = v1::CommittedOffset { topic_id: TOPIC_ID.to_bytes(), offset, ..Default::default() };
+    // Without the epoch, a restart would lower an offset that lies beyond the end of the log.
+    let offset =
+        v1::CommittedOffset { topic_id: TOPIC_ID.to_bytes(), offset, leader_epoch: 1, ..Default::default() };
     let outsider = KafkaMember { generation: -1, ..KafkaMember::default() };
     broker.broker.groups.commit_kafka("g", outsider, &[offset], &[]).await.expect("it commits");
 }

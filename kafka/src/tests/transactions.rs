@@ -51,7 +51,12 @@ pub(crate) fn add_offsets((producer, epoch): Producer) -> m::AddOffsetsToTxnRequ
 }
 
 pub(crate) fn offset_commit((producer, epoch): Producer, offset: i64) -> m::TxnOffsetCommitRequest {
-    let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(offset)];
+    // Without the epoch, a restart would lower an offset that lies beyond the end of the log.
+    let partitions = vec![
+        TxnOffsetCommitRequestPartition::default()
+            .with_committed_offset(offset)
+            .with_committed_leader_epoch(1),
+    ];
     let topics = vec![
         TxnOffsetCommitRequestTopic::default()
             .with_topic_id(crate::testing::TOPIC_UUID)
