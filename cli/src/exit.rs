@@ -270,7 +270,7 @@ impl From<ControllerError> for Failure {
                 StartError::Settings(_)
                 | StartError::OtherVoters { .. }
                 | StartError::Removed { .. }
-                | StartError::Outdated,
+                | StartError::Level(_),
             ) => Code::Configuration,
             ControllerError::DataDir(_)
             | ControllerError::Start(_)

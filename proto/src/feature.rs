@@ -17,8 +17,10 @@ pub struct FeatureLevel(u32);
 impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
-    /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(15);
+    /// The lowest level that this build runs at: that of the release before. Data of lower levels is migrated to it.
+    pub const OLDEST: Self = Self(15);
+    /// The highest level that this build runs at.
+    pub const NEWEST: Self = Self(16);
     /// The highest level of the last release. The features of a level above it may still change.
     pub const RELEASED: Self = Self(15);
 
@@ -32,7 +34,7 @@ impl FeatureLevel {
         self.0
     }
 
-    /// True if this build can run at this level.
+    /// True if this build can read data of this level.
     pub fn is_supported(self) -> bool {
         self <= Self::NEWEST
     }
@@ -95,9 +97,22 @@ impl FeatureLevel {
 const _: () =
     assert!(FeatureLevel::NEWEST.0 <= FeatureLevel::RELEASED.0 + 1, "a release adds at most one level");
 
+const _: () = assert!(FeatureLevel::OLDEST.0 + 1 == FeatureLevel::NEWEST.0, "a release runs at two levels");
+
+/// A server of an older version runs in a cluster that is below [`FeatureLevel::OLDEST`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{server} runs an older version, and the cluster is below feature level {}, so this server stops; either stop all servers and then start the new ones, or first upgrade all servers to version 0.3 and run `{RAISE_COMMAND}`",
+    FeatureLevel::OLDEST
+)]
+pub struct OlderServer {
+    /// Names that server, such as "controller 2".
+    pub server: String,
+}
+
 impl Default for FeatureLevel {
     fn default() -> Self {
-        Self::FIRST
+        Self::OLDEST
     }
 }
 

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::feature::{Feature, FeatureLevel};
 use crate::settings::{self, TopicSetting};
 use crate::v1::{self, CleanupPolicy, FlushPolicy, OnPressure};
 use crate::{compaction, copies};
@@ -183,14 +182,10 @@ pub fn with_request(config: &v1::TopicConfig, request: &v1::AlterTopicRequest) -
     next
 }
 
-/// Gives a topic the compression that a Kafka client has set. Lower feature levels only store that setting.
-pub fn with_given_compression(
-    mut config: v1::TopicConfig,
-    given: &KafkaSettings,
-    level: FeatureLevel,
-) -> v1::TopicConfig {
+/// Gives a topic the compression that a Kafka client has set.
+pub fn with_given_compression(mut config: v1::TopicConfig, given: &KafkaSettings) -> v1::TopicConfig {
     let setting = settings::table::COMPRESSION;
-    if let Some(value) = setting.given_in(given).filter(|_| level.has(Feature::TopicCompression)) {
+    if let Some(value) = setting.given_in(given) {
         setting.set(&mut config, value);
     }
     config

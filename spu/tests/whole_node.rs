@@ -13,9 +13,9 @@ use plimsoll_proto::batch::{self, BatchBuilder, Compression, Limits, NewRecord};
 use plimsoll_proto::v1::spu_client::SpuClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Outcome, Reason, fetch_response, produce_response};
 use plimsoll_spu::{Spu, SpuSettings, StartError};
-use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
-use plimsoll_storage::volume::read_identity;
+use plimsoll_storage::fs::{Disk as _, OpenMode, SharedDisk};
+use plimsoll_storage::volume::{is_migrated, read_identity};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -364,6 +364,30 @@ async fn a_stop_hands_over_and_a_start_without_controllers_serves_reads() {
     let mut fetch = Fetch::open(&setup, &spu, v1::FetchOpen { any_replica: true, ..earliest(1 << 20) }).await;
     assert_eq!(fetch.values().await, ["one"]);
     setup.in_time(spu.stop()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn beside_an_older_controller_a_node_stops_before_it_changes_an_empty_or_an_old_directory() {
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat/0.1/data.tar.xz");
+    let unpacked = std::process::Command::new("tar").args(["-xJOf", archive, "spu-1/volume"]).output();
+    let old_identity = unpacked.expect("tar runs").stdout;
+    for is_old in [false, true] {
+        let setup = Setup::new().await;
+        setup.controller.serve_level(14);
+        if is_old {
+            let file = setup.disk.open("volume", OpenMode::CreateNew).expect("a file");
+            file.write_at(&old_identity, 0).expect("room");
+        }
+        assert_eq!(read_identity(&*setup.disk).expect("readable").is_some(), is_old);
+
+        let starting = Spu::start(setup.host.clone(), setup.settings(), setup.disks());
+        let refused = setup.in_time(starting).await.err().expect("refused");
+        let said = refused.to_string();
+        assert!(said.contains("stop all servers") && said.contains("version 0.3"), "{said}");
+        assert_eq!(refused.exit_code(), 7);
+        assert_eq!(setup.disk.list("").expect("readable").len(), usize::from(is_old));
+        assert!(!is_migrated(&*setup.disk).expect("readable"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

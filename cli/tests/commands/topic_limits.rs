@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use plimsoll_client::{Client, Record};
+use plimsoll_host::Host;
 use plimsoll_host::process::{Role, ServerPlan, Servers};
 use serde_json::{Value, json};
 

@@ -1,11 +1,10 @@
 //! Users and their permissions.
 //!
-//! Each entry contains all users. Below feature level 12 it also contains all rules, and later only those that change.
+//! Each entry contains all users, and either all rules or those that change.
 
 use std::sync::Arc;
 
 use plimsoll_proto::access::Access;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1;
 
@@ -28,7 +27,6 @@ impl Applying<'_> {
 
     /// Replaces all users, and some permissions.
     pub(super) fn patch_access(&mut self, change: &v1::Access) -> Result<Effect, Mismatch> {
-        expect(self.state.feature_level.has(Feature::ManyRules), Mismatch::UnknownRules)?;
         self.change_access(change, Access::patched)
     }
 
@@ -40,10 +38,6 @@ impl Applying<'_> {
         expect(change.since_index >= self.state.access.since_index(), Mismatch::OtherState)?;
         let wire = v1::Access { since_index: self.index, ..change.clone() };
         let access = read(&self.state.access, wire).map_err(|_| Mismatch::Malformed)?;
-        expect(
-            access.features().all(|feature| self.state.feature_level.has(feature)),
-            Mismatch::UnknownRules,
-        )?;
         self.state.access = Arc::new(access);
         self.touched.access = true;
         Ok(Effect::Done)

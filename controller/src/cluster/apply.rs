@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{ClusterId, Incarnation, PartitionEpoch, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::DELETED_TOPICS_MAX;
 use plimsoll_proto::numbers::saturate;
@@ -136,7 +135,7 @@ impl ClusterState {
             *count = count.saturating_add(1);
             self.events.push(event.clone());
         }
-        touched.events_dropped.extend(self.events.drop_excess(self.feature_level));
+        touched.events_dropped.extend(self.events.drop_excess());
     }
 }
 
@@ -145,7 +144,7 @@ pub(super) struct Applying<'a> {
     pub(super) state: &'a mut ClusterState,
     pub(super) index: u64,
     pub(super) time_ms: u64,
-    events: Vec<v1::ClusterEvent>,
+    pub(super) events: Vec<v1::ClusterEvent>,
     pub(super) touched: Touched,
 }
 
@@ -158,6 +157,14 @@ impl Applying<'_> {
             return self.bootstrap(bootstrap, entry.rules);
         }
         expect(self.state.cluster_id.is_some(), Mismatch::NotBootstrapped)?;
+        if self.state.awaits_migration() {
+            super::migration::replay(self, change)
+        } else {
+            self.change(change)
+        }
+    }
+
+    pub(super) fn change(&mut self, change: &Change) -> Result<Effect, Mismatch> {
         match change {
             Change::Bootstrap(_) => Err(Mismatch::AlreadyBootstrapped),
             Change::Restore(change) => self.restore(change),
@@ -337,7 +344,7 @@ impl Applying<'_> {
     /// Stores the partition and adds events for changes of its leader and in-sync set.
     pub(super) fn store_partition(&mut self, id: PartitionId, mut after: Partition, reason: &str) {
         let Some(topic) = self.state.topics.get_mut(&id.topic_id) else { return };
-        let keeps_former = self.state.feature_level.has(Feature::FormerMembers) && !topic.is_always_synced();
+        let keeps_former = !topic.is_always_synced();
         let Some(slot) =
             usize::try_from(id.index).ok().and_then(|i| Arc::make_mut(topic).partitions.get_mut(i))
         else {

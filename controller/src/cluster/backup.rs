@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use plimsoll_proto::backup::is_uploaded;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::quota::Quotas;
@@ -24,18 +23,15 @@ pub fn may_recover(state: &ClusterState, folder: &[u8]) -> bool {
     })
 }
 
-/// True if the cluster has no topic, and has given out no producer id that a recovered record could have.
+/// True if users have created no topic.
 pub(super) fn is_unused(state: &ClusterState) -> bool {
-    let has_no_foreign_id =
-        state.next_producer_id == 1 || state.feature_level.has(Feature::DistinctProducerIds);
-    has_no_foreign_id && state.topics.values().all(|topic| is_internal(&topic.name))
+    state.topics.values().all(|topic| is_internal(&topic.name))
 }
 
 /// Notes that a partition may have lost committed changes. An offset store then takes its groups from the back-up.
 pub(super) fn doubt_groups(state: &mut ClusterState, id: PartitionId) {
     let is_offset_store = state.topic(id.topic_id).is_some_and(|topic| topic.name == OFFSETS_TOPIC);
     if is_offset_store
-        && state.feature_level.has(Feature::SafeRecovery)
         && let Some(store) = state.object_store.as_mut().filter(|store| store.backup.is_some())
         && !store.emptied_stores.contains(&id.index)
     {
@@ -44,12 +40,8 @@ pub(super) fn doubt_groups(state: &mut ClusterState, id: PartitionId) {
 }
 
 pub(super) fn apply(applying: &mut Applying<'_>, entry: &v1::BackupEntry) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::Backup), Mismatch::UnknownRules)?;
     let mut store = applying.state.object_store.clone().ok_or(Mismatch::OtherState)?;
     let from = condition(&store);
-    let is_new_step = matches!(entry.step, Some(Step::Saved(_) | Step::Users(_) | Step::Refilled(_)));
-    let is_safe = applying.state.feature_level.has(Feature::SafeRecovery);
-    expect(is_safe || !is_new_step, Mismatch::UnknownRules)?;
     match entry.step.as_ref().ok_or(Mismatch::Malformed)? {
         Step::Configure(wanted) => {
             expect(store.recovering_from.is_empty(), Mismatch::OtherState)?;
@@ -86,12 +78,9 @@ pub(super) fn apply(applying: &mut Applying<'_>, entry: &v1::BackupEntry) -> Res
         Step::Finish(access) => {
             expect(!store.recovering_from.is_empty(), Mismatch::Unchanged)?;
             set_users(applying, access)?;
-            let folder = std::mem::take(&mut store.recovering_from);
-            if is_safe {
-                store.recovered_from = folder;
-                store.awaits_recovery = false;
-                store.emptied_stores = offset_stores(applying.state).map(|(index, _)| index).collect();
-            }
+            store.recovered_from = std::mem::take(&mut store.recovering_from);
+            store.awaits_recovery = false;
+            store.emptied_stores = offset_stores(applying.state).map(|(index, _)| index).collect();
             store.backup =
                 store.backup.map(|backup| v1::BackupState { since_ms: applying.time_ms, ..backup });
         }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId, SpuId, TopicId, VolumeId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1;
@@ -28,9 +27,7 @@ impl ClusterState {
 
     /// True if an entry may assign a replica to this volume, whether it can take part or must wait.
     pub fn may_assign(&self, spu: SpuId, volume: VolumeId) -> bool {
-        let may_wait =
-            self.feature_level.has(Feature::WaitingReplicas) && self.spus().volume(spu, volume).is_some();
-        (may_wait || self.takes_part(spu, volume)) && !self.spus().has_own_drain(spu, volume)
+        self.spus().volume(spu, volume).is_some() && !self.spus().has_own_drain(spu, volume)
     }
 
     /// Checks the places of new replicas of one partition.
@@ -80,7 +77,6 @@ impl Partition {
 impl Applying<'_> {
     /// Adds replicas outside the in-sync sets. Leaders, sets and `min_in_sync` stay, so producers go on.
     pub(super) fn add_replicas(&mut self, change: &v1::AddReplicasEntry) -> Result<Effect, Mismatch> {
-        expect(self.state.feature_level.has(Feature::AddReplicas), Mismatch::UnknownRules)?;
         let topic_id = TopicId::from_slice(&change.topic_id).map_err(|_| Mismatch::Malformed)?;
         expect(change.total <= REPLICAS_MAX, Mismatch::Malformed)?;
         let topic = self.state.topic(topic_id).ok_or(Mismatch::UnknownPartition)?;
@@ -107,8 +103,7 @@ impl Applying<'_> {
             u32::try_from(partition.replicas.len()).ok().filter(|_| partition.reassignment.is_none())
         };
         let Some(first) = topic.partitions.first().and_then(count) else { return };
-        if self.state.feature_level.has(Feature::AddReplicas)
-            && first != topic.config.replicas
+        if first != topic.config.replicas
             && first >= topic.config.min_in_sync
             && topic.partitions.iter().all(|partition| count(partition) == Some(first))
         {

@@ -12,7 +12,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use plimsoll_proto::event::is_change;
-use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::v1::{ClusterEvent, DroppedEvent};
 
 /// Most events that the state keeps.
@@ -108,15 +107,14 @@ impl EventLog {
     }
 
     /// Drops events until at most [`EVENTS_MAX`] are left. Returns the index and ordinal of each.
-    pub(super) fn drop_excess(&mut self, level: FeatureLevel) -> Vec<(u64, u32)> {
-        let protected = protected_changes(level);
+    pub(super) fn drop_excess(&mut self) -> Vec<(u64, u32)> {
         let mut dropped_ids = Vec::new();
         let mut at = 0;
         while self.kept.len() > EVENTS_MAX
             && let Some(event) = self.kept.get(at)
         {
             if is_change(&event.kind) {
-                if self.changes <= protected {
+                if self.changes <= PROTECTED_CHANGES {
                     at += 1;
                     continue;
                 }
@@ -130,16 +128,11 @@ impl EventLog {
     }
 
     /// Returns a copy whose events take at most `bytes_max`. The protected changes have the first claim on half of that.
-    pub(super) fn within(
-        &self,
-        level: FeatureLevel,
-        bytes_max: usize,
-        bytes_of: impl Fn(&ClusterEvent) -> usize,
-    ) -> Self {
+    pub(super) fn within(&self, bytes_max: usize, bytes_of: impl Fn(&ClusterEvent) -> usize) -> Self {
         let mut used = 0;
         let mut keeps = vec![false; self.kept.len()];
         let changes = self.kept.iter().zip(&mut keeps).rev().filter(|(event, _)| is_change(&event.kind));
-        for (event, keep) in changes.take(protected_changes(level)) {
+        for (event, keep) in changes.take(PROTECTED_CHANGES) {
             if used + bytes_of(event) > bytes_max / 2 {
                 break;
             }
@@ -165,8 +158,4 @@ impl EventLog {
         }
         Self::new(kept, dropped)
     }
-}
-
-fn protected_changes(level: FeatureLevel) -> usize {
-    if level.has(Feature::KeptChanges) { PROTECTED_CHANGES } else { 0 }
 }

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::topic::with_given_compression;
 use plimsoll_proto::v1;
 
 use super::apply::{Applying, Effect, expect};
@@ -31,6 +30,15 @@ impl ClusterState {
     pub fn feature_level(&self) -> FeatureLevel {
         self.feature_level
     }
+
+    /// The entry that raises the level, with the present runs of all nodes. The caller adds the controllers.
+    pub fn raise_to(&self, level: FeatureLevel) -> v1::RaiseFeatureLevel {
+        let runs = self
+            .spus
+            .iter()
+            .map(|(id, spu)| v1::InSyncMember { spu_id: id.0, incarnation: spu.incarnation.0 });
+        v1::RaiseFeatureLevel { level: level.to_wire(), spus: runs.collect(), controllers: Vec::new() }
+    }
 }
 
 impl Applying<'_> {
@@ -52,19 +60,6 @@ impl Applying<'_> {
             to: level.to_string(),
             ..Default::default()
         });
-        self.begin_compression();
         Ok(Effect::Done)
-    }
-
-    /// Lets the `compression.type` act that Kafka clients have given at a lower level.
-    fn begin_compression(&mut self) {
-        let level = self.state.feature_level;
-        let changed = self.state.topics.iter().filter_map(|(id, topic)| {
-            let config = with_given_compression(topic.config, &topic.kafka_settings, level);
-            (config != topic.config).then_some((*id, config))
-        });
-        for (id, config) in changed.collect::<Vec<_>>() {
-            self.store_config(id, config);
-        }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId};
 use plimsoll_proto::v1;
 
@@ -100,8 +99,7 @@ impl ClusterState {
         members: &[&v1::InSyncMember],
     ) -> Result<BTreeSet<SpuId>, Mismatch> {
         let is_short = u32::try_from(partition.in_sync.len()).is_ok_and(|count| count < rules.min_in_sync);
-        let takes_full = is_short && self.feature_level.has(Feature::Transactions);
-        let rules = election::Rules { in_reserve: rules.in_reserve || takes_full, ..rules };
+        let rules = election::Rules { in_reserve: rules.in_reserve || is_short, ..rules };
         let mut set = BTreeSet::new();
         for member in members {
             let spu = SpuId(member.spu_id);

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1;
 
@@ -12,7 +11,6 @@ use super::expectation::Mismatch;
 
 /// Sets or ends the mark of a node, and settles its partitions.
 pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::SetSpuMemory) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::MemoryHandover), Mismatch::UnknownRules)?;
     let spu_id = SpuId(change.spu_id);
     let spu = applying.spu(spu_id, change.incarnation)?;
     expect(spu.state.is_live(), Mismatch::StaleIncarnation)?;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::settings::minimum;
@@ -30,13 +29,9 @@ impl Topic {
 }
 
 impl ClusterState {
-    fn has_following_minimum(&self, topic: &Topic) -> bool {
-        self.feature_level.has(Feature::FollowingMinimum) && !is_internal(&topic.name)
-    }
-
     /// The fewest replicas that a move may leave to a partition of this topic.
     pub fn fewest_replicas(&self, topic: &Topic) -> u32 {
-        if self.has_following_minimum(topic) && !topic.has_own_minimum() {
+        if !is_internal(&topic.name) && !topic.has_own_minimum() {
             1
         } else {
             topic.config.min_in_sync.max(1)
@@ -47,8 +42,7 @@ impl ClusterState {
 impl Applying<'_> {
     /// Must be called when a partition is to get this number of replicas, before the number of its topic changes.
     pub(super) fn prepare_minimum(&mut self, id: TopicId, replicas: u32) {
-        let is_news =
-            |topic: &Topic| self.state.has_following_minimum(topic) && replicas != topic.config.replicas;
+        let is_news = |topic: &Topic| !is_internal(&topic.name) && replicas != topic.config.replicas;
         if !self.state.topic(id).is_some_and(is_news) {
             return;
         }

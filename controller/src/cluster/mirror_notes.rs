@@ -106,11 +106,10 @@ fn add_flaw(kept: &mut Vec<v1::CopyFlaw>, new: v1::CopyFlaw) {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::feature::FeatureLevel;
     use plimsoll_proto::v1::entry::Change;
 
+    use super::super::mirrors;
     use super::super::testing::{Cluster, TOPIC, topic};
-    use super::super::{Mismatch, mirrors};
     use super::*;
 
     #[test]
@@ -130,7 +129,6 @@ mod tests {
     #[test]
     fn a_short_account_raises_the_alert_until_the_promotion() {
         let mut cluster = Cluster::of(1);
-        cluster.set_level(FeatureLevel::from_wire(14));
         let Change::CreateTopic(mut entry) = topic("copy", TOPIC, &[&[1]], 1) else { unreachable!() };
         entry.mirror = Some(Box::default());
         cluster.done(Change::CreateTopic(entry));
@@ -141,9 +139,6 @@ mod tests {
             ..Default::default()
         }];
         let noted = Change::ChangeMirrors(v1::ChangeMirrorsRequest { notes, ..Default::default() });
-        assert_eq!(cluster.refused(noted.clone()), Mismatch::UnknownRules);
-
-        cluster.set_level(FeatureLevel::NEWEST);
         cluster.done(noted.clone());
         assert_eq!(mirrors::next_note(&cluster.state, 0), Some(Change::IsMirrorBehind(true)));
         let promoted = vec![TOPIC.to_bytes()];

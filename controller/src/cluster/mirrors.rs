@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::mirror::PROBLEM_BYTES_MAX;
 use plimsoll_proto::numbers::saturate;
@@ -77,13 +76,10 @@ pub(super) fn apply(
     applying: &mut Applying<'_>,
     change: &v1::ChangeMirrorsRequest,
 ) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::Mirrors), Mismatch::UnknownRules)?;
     expect(
         change.reports.iter().all(|report| report.problem.len() <= PROBLEM_BYTES_MAX),
         Mismatch::Malformed,
     )?;
-    let has_notes = applying.state.feature_level.has(Feature::MirrorNotes);
-    expect(has_notes || !adds_notes(change), Mismatch::UnknownRules)?;
     expect(Notes::are_valid(change), Mismatch::Malformed)?;
     let now_ms = applying.time_ms;
     for report in &change.reports {
@@ -92,7 +88,7 @@ pub(super) fn apply(
             reported_ms: now_ms,
             caught_up_ms: kept.caught_up_ms.max(report.caught_up_ms.min(now_ms)),
             complete_ms: kept.complete_ms.max(report.complete_ms.min(now_ms)),
-            moved_ms: report.moved_ms.filter(|_| has_notes).map(|ms| ms.min(now_ms).max(kept.moved_ms())),
+            moved_ms: report.moved_ms.map(|ms| ms.min(now_ms).max(kept.moved_ms())),
             source_epochs: std::mem::take(&mut kept.source_epochs),
             topic_id: kept.topic_id.clone(),
             ..report.clone()
@@ -151,7 +147,6 @@ fn promote(applying: &mut Applying<'_>, id: TopicId) {
 
 pub(super) fn set_behind(applying: &mut Applying<'_>, is_behind: bool) -> Result<Effect, Mismatch> {
     let state = &*applying.state;
-    expect(state.feature_level.has(Feature::Mirrors), Mismatch::UnknownRules)?;
     expect(is_outdated(state, is_behind), Mismatch::Unchanged)?;
     let owner = state.spus.keys().min_by_key(|spu| !state.spus().state(**spu).is_live());
     let alert = v1::Alert {

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1;
 
@@ -27,7 +26,7 @@ const UNRESOLVED_KEPT_MS: u64 = 24 * HOUR_MS;
 impl ClusterState {
     /// The node that keeps the notes of an alert. The first node keeps those that concern no node.
     fn keeper_of(&self, alert: &v1::Alert) -> SpuId {
-        if alert.spu_id > 0 || !self.feature_level.has(Feature::FindingAlerts) {
+        if alert.spu_id > 0 {
             return SpuId(alert.spu_id);
         }
         let has_note =
@@ -92,7 +91,7 @@ fn note(notes: &mut Vec<v1::Notified>, receiver: &str, alert: &v1::Alert, resolv
     }
 }
 
-/// The id of the alert, if no entry has raised it. Controllers send such alerts only from feature level 15 on.
+/// The id of the alert, if no entry has raised it.
 fn finding_id(note: &v1::Notified) -> Option<&str> {
     note.alert.as_ref().filter(|alert| alert.index == 0).map(|alert| alert.id.as_str())
 }

@@ -3,10 +3,7 @@
 //! ```text
 //!   | 0 | number, 42 bits: at least the cluster time in ms | tag, 21 bits: from the id of the cluster |
 //! ```
-//!
-//! Below feature level 15, ids count up from 1.
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::ClusterId;
 use plimsoll_proto::v1;
 
@@ -24,7 +21,6 @@ const TIME_MS_MAX: u64 = 4_102_444_800_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProducerIdBlock {
     next: u64,
-    step: u64,
     left: u32,
 }
 
@@ -38,7 +34,7 @@ impl ProducerIdBlock {
     pub fn take(&mut self) -> Option<i64> {
         self.left = self.left.checked_sub(1)?;
         let id = self.next;
-        self.next += self.step;
+        self.next += TAGS;
         i64::try_from(id).ok()
     }
 }
@@ -49,17 +45,13 @@ pub(super) fn allocate(
 ) -> Result<Effect, Mismatch> {
     expect((1..=BLOCK_MAX).contains(&change.count), Mismatch::Malformed)?;
     let state = &mut *applying.state;
-    let (next, step) = if state.feature_level.has(Feature::DistinctProducerIds) {
-        let number = (state.next_producer_id / TAGS + 1).max(applying.time_ms.min(TIME_MS_MAX));
-        let tag = tag_of(state.cluster_id.ok_or(Mismatch::NotBootstrapped)?);
-        (number.saturating_mul(TAGS).saturating_add(tag), TAGS)
-    } else {
-        (state.next_producer_id, 1)
-    };
-    let end = next.saturating_add(step * u64::from(change.count));
+    let number = (state.next_producer_id / TAGS + 1).max(applying.time_ms.min(TIME_MS_MAX));
+    let tag = tag_of(state.cluster_id.ok_or(Mismatch::NotBootstrapped)?);
+    let next = number.saturating_mul(TAGS).saturating_add(tag);
+    let end = next.saturating_add(TAGS * u64::from(change.count));
     expect(i64::try_from(end).is_ok(), Mismatch::Malformed)?;
     state.next_producer_id = end;
-    Ok(Effect::ProducerIds(ProducerIdBlock { next, step, left: change.count }))
+    Ok(Effect::ProducerIds(ProducerIdBlock { next, left: change.count }))
 }
 
 /// The id of a cluster is random, so any of its bits will do.
@@ -72,7 +64,6 @@ fn tag_of(cluster: ClusterId) -> u64 {
 mod tests {
     use std::collections::BTreeSet;
 
-    use plimsoll_proto::feature::FeatureLevel;
     use plimsoll_proto::v1::entry::Change;
 
     use super::*;
@@ -102,10 +93,8 @@ mod tests {
     #[test]
     fn producer_ids_ascend_across_an_upgrade_and_any_time() {
         let mut cluster = Cluster::of(0);
-        cluster.set_level(FeatureLevel::from_wire(14));
-        let mut ids = [10, 5].map(|count| take(&mut cluster, count, NOW_MS)).concat();
-        assert_eq!(ids, Vec::from_iter(1..=15));
-        cluster.set_level(FeatureLevel::NEWEST);
+        cluster.state.next_producer_id = 16;
+        let mut ids = Vec::from_iter(1..=15);
         for time_ms in [0, NOW_MS, NOW_MS, 5, u64::MAX, NOW_MS] {
             ids.extend(take(&mut cluster, 1000, time_ms));
         }

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::quota::Quotas;
 use plimsoll_proto::v1;
 
-use super::apply::{Applying, Effect, expect};
+use super::apply::{Applying, Effect};
 use super::expectation::Mismatch;
 use super::state::ClusterState;
 
@@ -20,7 +19,6 @@ impl ClusterState {
 impl Applying<'_> {
     /// The changes set limits whatever they were before, so changes of other quotas do not collide with them.
     pub(super) fn change_quotas(&mut self, changes: &v1::QuotaList) -> Result<Effect, Mismatch> {
-        expect(self.state.feature_level.has(Feature::Quotas), Mismatch::UnknownRules)?;
         let changed = self.state.quotas.changed(&changes.quotas).map_err(|_| Mismatch::OtherState)?;
         self.state.quotas = Arc::new(changed);
         self.touched.quotas = true;
@@ -32,7 +30,6 @@ impl Applying<'_> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use plimsoll_proto::feature::FeatureLevel;
     use plimsoll_proto::v1::entry::Change;
 
     use super::*;
@@ -61,12 +58,5 @@ mod tests {
             let snapshot = cluster.state.records().snapshot();
             assert_eq!(ClusterState::decode_snapshot(&snapshot).as_ref(), Ok(&cluster.state));
         }
-    }
-
-    #[test]
-    fn a_cluster_of_a_lower_level_has_no_quotas() {
-        let mut cluster = Cluster::of(1);
-        cluster.state.feature_level = FeatureLevel::from_wire(2);
-        assert_eq!(cluster.refused(limit(5)), Mismatch::UnknownRules);
     }
 }

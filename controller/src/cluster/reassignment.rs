@@ -14,7 +14,6 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1;
@@ -79,26 +78,31 @@ impl Partition {
 }
 
 impl ClusterState {
-    /// True if the old replicas may leave: every new replica is in sync and enough of them can be written. From feature
-    /// level 9 on it is also enough if each replica that leaves is replaced by a fit one, unless that takes the in-sync set
-    /// below its minimum.
+    /// True if the old replicas may leave: the move [has enough replicas](Self::has_enough), or each replica that leaves is
+    /// replaced by a fit one and that does not take the in-sync set below its minimum.
     pub fn may_finish(&self, min_in_sync: u32, partition: &Partition) -> bool {
         let Some(moving) = &partition.reassignment else { return false };
         let led = partition.leader_spu().is_some_and(|leader| self.spus().state(leader).is_live());
-        let in_sync = moving.to.iter().all(|(spu, _)| partition.in_sync.contains(spu));
-        let is_fit = |(spu, volume): &&(SpuId, VolumeId)| {
-            self.spus().state(*spu).is_live()
-                && self.spus().is_writable(*spu, *volume)
-                && partition.replica(*spu).is_some_and(|replica| replica.cache_lost.is_none())
-        };
         let minimum = saturate::<usize>(min_in_sync).max(1);
-        let are_enough = in_sync && moving.to.iter().filter(is_fit).count() >= minimum;
         let staying = moving.to.iter().filter(|(spu, _)| partition.in_sync.contains(spu)).count();
-        let replaces_all = self.feature_level.has(Feature::SelfHealing)
-            && moving.to.len() >= moving.from.len()
+        let mut added = moving.to.iter().filter(|(spu, _)| partition.is_added(*spu));
+        let replaces_all = moving.to.len() >= moving.from.len()
             && staying >= partition.in_sync.len().min(minimum)
-            && moving.to.iter().filter(|(spu, _)| partition.is_added(*spu)).all(|place| is_fit(&place));
-        led && partition.arriving().next().is_none() && (are_enough || replaces_all)
+            && added.all(|place| self.is_fit(partition, *place));
+        led && partition.arriving().next().is_none()
+            && (self.has_enough(min_in_sync, partition) || replaces_all)
+    }
+
+    /// True if every replica that a move wants is in sync, and enough of them can be written.
+    pub(super) fn has_enough(&self, min_in_sync: u32, partition: &Partition) -> bool {
+        let mut wanted = partition.reassignment.iter().flat_map(|moving| &moving.to);
+        let fit = wanted.clone().filter(|place| self.is_fit(partition, **place)).count();
+        wanted.all(|(spu, _)| partition.in_sync.contains(spu)) && fit >= saturate::<usize>(min_in_sync).max(1)
+    }
+
+    fn is_fit(&self, partition: &Partition, (spu, volume): (SpuId, VolumeId)) -> bool {
+        self.takes_part(spu, volume)
+            && partition.replica(spu).is_some_and(|replica| replica.cache_lost.is_none())
     }
 
     /// True if the committed state allows new replicas on this volume. Free space is not considered here.
@@ -146,8 +150,6 @@ impl Applying<'_> {
     pub(super) fn start_reassignment(&mut self, change: &v1::StartReassignment) -> Result<Effect, Mismatch> {
         let (id, partition) = self.at_epoch(&change.topic_id, change.partition, change.partition_epoch)?;
         let cause = MoveCause::from_wire(change.cause()).ok_or(Mismatch::Malformed)?;
-        let heals = self.state.feature_level.has(Feature::SelfHealing);
-        expect(heals || cause <= MoveCause::Relief, Mismatch::UnknownRules)?;
         let running = partition.reassignment.as_ref();
         let keeps_nodes = |moving: &Reassignment| {
             moving.to.iter().map(|(spu, _)| spu.0).eq(change.to.iter().map(|it| it.spu_id))
@@ -158,7 +160,7 @@ impl Applying<'_> {
             MoveCause::Asked => keeps_nodes(moving),
             _ => cause == moving.cause && has_logs,
         };
-        expect(running.is_none_or(|moving| heals && may_change(moving)), Mismatch::MoveUnderWay)?;
+        expect(running.is_none_or(may_change), Mismatch::MoveUnderWay)?;
         let to = self.checked_places(id, partition, &change.to)?;
         let from = running.map_or_else(|| partition.places(), |moving| moving.from.clone());
         expect(running.is_none_or(|moving| moving.to != to), Mismatch::MoveUnderWay)?;
@@ -191,8 +193,7 @@ impl Applying<'_> {
         expect(self.state.may_finish(minimum, partition), Mismatch::NotInSyncYet)?;
         let mut next = with_replicas(partition, &moving.to);
         next.reassignment = None;
-        next.is_placed_by_hand |=
-            moving.cause == MoveCause::Asked && self.state.feature_level.has(Feature::SelfHealing);
+        next.is_placed_by_hand |= moving.cause == MoveCause::Asked;
         let next = election::raise_epochs(partition, self.state.settled(id, &next));
         self.store_move(id, next, "reassignment_finished", moving.cause.name());
         self.follow_partitions(id.topic_id);
@@ -239,8 +240,7 @@ impl Applying<'_> {
             let volume = VolumeId::from_slice(&assignment.volume_id).map_err(|_| Mismatch::Malformed)?;
             expect(seen.insert(spu), Mismatch::Malformed)?;
             // The id of a future replica must not be that of a node.
-            let may_relocate =
-                self.state.feature_level.has(Feature::SelfHealing) && self.state.spu(spu.twin()).is_none();
+            let may_relocate = self.state.spu(spu.twin()).is_none();
             let fit = partition.has_log_at((spu, volume))
                 || (self.state.may_hold_new(spu, volume) && (!partition.is_on(spu) || may_relocate));
             expect(fit, Mismatch::PlacementChanged)?;

@@ -226,7 +226,7 @@ impl StateRecords<'_> {
         let bytes_max = saturate::<usize>(event_bytes_max);
         let bytes_of = |event: &v1::ClusterEvent| EVENT_FRAME_BYTES + event.encoded_len();
         let mut shortened = self.0.clone();
-        shortened.events = self.0.events.within(self.0.feature_level, bytes_max, bytes_of);
+        shortened.events = self.0.events.within(bytes_max, bytes_of);
         shortened.records().snapshot()
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use plimsoll_proto::backup::is_uploaded;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::remote::NOTHING;
 use plimsoll_proto::v1;
@@ -28,7 +27,6 @@ pub(super) fn apply(
     applying: &mut Applying<'_>,
     request: &v1::ChangeRemoteRequest,
 ) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::ObjectStore), Mismatch::UnknownRules)?;
     applying.spu(SpuId(request.spu_id), request.incarnation)?;
     expect(changes_remote(applying.state, request), Mismatch::Unchanged)?;
     for change in &request.changes {
@@ -86,15 +84,13 @@ fn next_store(
 ) -> Option<v1::ObjectStoreInfo> {
     let offered = || {
         let v1::ObjectStoreInfo { url, marker, is_read_only, awaits_recovery, .. } = request.store.clone()?;
-        let awaits_recovery = awaits_recovery
-            && state.feature_level.has(Feature::SafeRecovery)
-            && super::backup::is_unused(state);
+        let awaits_recovery = awaits_recovery && super::backup::is_unused(state);
         Some(v1::ObjectStoreInfo { url, marker, is_read_only, awaits_recovery, ..Default::default() })
     };
     let mut store = state.object_store.clone().or_else(offered)?;
     let next_generation = store.claim.unwrap_or_default().generation.checked_add(1);
     let claim = request.claim.filter(|claim| Some(claim.generation) == next_generation);
-    store.claim = claim.filter(|_| state.feature_level.has(Feature::StoreClaims)).or(store.claim);
+    store.claim = claim.or(store.claim);
     let Some(failure) = &request.failure else { return Some(store) };
     let (first_spu_id, reason) = (request.spu_id, failure.clone());
     let new = v1::ObjectStoreFault { spu_ids: Vec::new(), first_spu_id, reason, since_index, since_ms };

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::hold::{RUNAWAY_CODE, written_by};
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::v1;
@@ -43,9 +42,6 @@ pub fn hide_topic(alert: &mut v1::Alert, sees: impl Fn(&str) -> bool) {
 }
 
 pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::NoteRunaway) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::RunawayTopics), Mismatch::UnknownRules)?;
-    let may_name_clients = applying.state.feature_level.has(Feature::FloodClients);
-    expect(change.clients.is_empty() || may_name_clients, Mismatch::UnknownRules)?;
     let (spu_id, topic_id) = (SpuId(change.spu_id), change.topic_id.clone());
     let exists =
         applying.state.topic(TopicId::from_slice(&topic_id).map_err(|_| Mismatch::Malformed)?).is_some();

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1;
 
-use super::apply::{Applying, Effect, expect};
+use super::apply::{Applying, Effect};
 use super::expectation::Mismatch;
 use super::state::ClusterState;
 
@@ -18,7 +17,6 @@ impl ClusterState {
 
 impl Applying<'_> {
     pub(super) fn change_settings(&mut self, changes: &v1::SettingChanges) -> Result<Effect, Mismatch> {
-        expect(self.state.feature_level.has(Feature::ClusterSettings), Mismatch::UnknownRules)?;
         self.state.settings =
             Arc::new(self.state.settings.changed(changes).map_err(|_| Mismatch::OtherState)?);
         self.touched.settings = true;
@@ -30,7 +28,6 @@ impl Applying<'_> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use plimsoll_proto::feature::FeatureLevel;
     use plimsoll_proto::settings::table::RETENTION;
     use plimsoll_proto::v1::entry::Change;
 
@@ -43,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_need_their_level_and_survive_in_the_store_and_in_snapshots() {
+    fn defaults_survive_in_the_store_and_in_snapshots() {
         let mut cluster = Cluster::of(1);
         let records = cluster.state.records().all().into_iter();
         let mut store: BTreeMap<_, _> = records.map(|(key, value)| (key, Some(value))).collect();
@@ -58,7 +55,5 @@ mod tests {
                 Ok(&cluster.state)
             );
         }
-        cluster.state.feature_level = FeatureLevel::from_wire(9);
-        assert_eq!(cluster.refused(retention(Some(5))), Mismatch::UnknownRules);
     }
 }

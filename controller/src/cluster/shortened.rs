@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::v1;
 
@@ -23,7 +22,6 @@ fn news(state: &ClusterState, report: &v1::ShortenedReport) -> Option<(Partition
 }
 
 pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::NoteShortened) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::SafeRecovery), Mismatch::UnknownRules)?;
     for report in &change.logs {
         let Some((id, log)) = news(applying.state, report) else { continue };
         let topic = applying.state.topics.get_mut(&id.topic_id).map(Arc::make_mut);

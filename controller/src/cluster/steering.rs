@@ -1,6 +1,5 @@
 //! Limits that operators set for the moves which the controllers begin by themselves: a pause, and places chosen by hand.
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1;
 
 use super::apply::{Applying, expect, partition_id};
@@ -13,7 +12,6 @@ pub fn moves_are_paused(state: &ClusterState) -> bool {
 }
 
 pub(super) fn pause(applying: &mut Applying<'_>, change: v1::PauseMovesRequest) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::SelfHealing), Mismatch::UnknownRules)?;
     expect(applying.state.moves_paused != change.is_paused, Mismatch::Unchanged)?;
     applying.state.moves_paused = change.is_paused;
     let (from, to) = if change.is_paused { ("automatic", "paused") } else { ("paused", "automatic") };

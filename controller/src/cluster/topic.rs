@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 use plimsoll_proto::topic::{check, with_given_compression};
 use plimsoll_proto::v1::{self, FlushPolicy};
@@ -17,7 +16,7 @@ impl Applying<'_> {
         let id = TopicId::from_slice(&change.topic_id).map_err(|_| Mismatch::Malformed)?;
         let name = TopicName::new(change.name.clone()).map_err(|_| Mismatch::Malformed)?;
         let config = change.config.ok_or(Mismatch::Malformed)?;
-        let config = with_given_compression(config, &change.kafka_settings, self.state.feature_level);
+        let config = with_given_compression(config, &change.kafka_settings);
         check(&config).map_err(|_| Mismatch::Malformed)?;
         let taken = self.state.names.contains_key(name.as_str()) || self.state.topics.contains_key(&id);
         expect(!taken, Mismatch::TopicExists)?;
@@ -72,7 +71,7 @@ impl Applying<'_> {
             reassignment: None,
             remote: None,
             shortened: None,
-            is_placed_by_hand: placement.is_by_hand && self.state.feature_level.has(Feature::SelfHealing),
+            is_placed_by_hand: placement.is_by_hand,
         };
         let settled = election::settle(self.state, config, &partition);
         Ok(election::raise_epochs(&partition, settled))

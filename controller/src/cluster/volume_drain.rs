@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{SpuId, VolumeId};
 use plimsoll_proto::v1;
 
@@ -12,7 +11,6 @@ use super::expectation::Mismatch;
 
 /// Begins or ends the drain. Its end cancels the moves that only this drain needed.
 pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::SetVolumeDrain) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::DiskDrain), Mismatch::UnknownRules)?;
     let spu_id = SpuId(change.spu_id);
     let volume_id = VolumeId::from_slice(&change.volume_id).map_err(|_| Mismatch::Malformed)?;
     let spu = applying.state.spu(spu_id).ok_or(Mismatch::UnknownSpu)?;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{SpuId, VolumeId};
 use plimsoll_proto::v1;
 
@@ -12,7 +11,6 @@ use super::node::Spu;
 
 /// Forgets the volume, which ends its alert. A volume with a replica stays: it may have the only copy of records.
 pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::RemoveVolume) -> Result<Effect, Mismatch> {
-    expect(applying.state.feature_level.has(Feature::DiskDrain), Mismatch::UnknownRules)?;
     let spu_id = SpuId(change.spu_id);
     let volume_id = VolumeId::from_slice(&change.volume_id).map_err(|_| Mismatch::Malformed)?;
     let before = applying.spu(spu_id, change.incarnation)?.clone();
@@ -31,9 +29,6 @@ pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::RemoveVolume) -> R
 
 /// Adds an event for each volume that the node had `before` this entry, and has no longer.
 pub(super) fn tell_removed(applying: &mut Applying<'_>, spu_id: SpuId, before: &Spu) {
-    if !applying.state.feature_level.has(Feature::DiskDrain) {
-        return;
-    }
     for (volume_id, volume) in &before.volumes {
         if applying.state.spus().volume(spu_id, *volume_id).is_none() {
             applying.event(v1::ClusterEvent {

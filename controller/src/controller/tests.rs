@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use plimsoll_host::{ChannelOptions, Host, Task};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ControllerId, PartitionId, TopicId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{
@@ -29,6 +30,7 @@ mod fake_node;
 mod full_disks;
 mod latest_heartbeat;
 mod memory;
+mod migration;
 mod named_nodes;
 mod propagation;
 mod relief;
@@ -115,7 +117,7 @@ struct Node {
     cluster_id: bytes::Bytes,
     control: ControlClient<Channel>,
     level: watch::Sender<v1::DiskLevel>,
-    /// The heartbeats tell nothing about the process while this is `None`.
+    /// The heartbeats tell nothing about the memory while this is `None`.
     memory: watch::Sender<Option<v1::MemoryLevel>>,
     _beating: Task,
 }
@@ -135,6 +137,11 @@ fn facts(id: u32, level: v1::DiskLevel) -> v1::VolumeFacts {
     }
 }
 
+/// The least that a node tells about its process.
+fn process() -> v1::ProcessFacts {
+    v1::ProcessFacts { feature_level_max: FeatureLevel::NEWEST.to_wire(), ..Default::default() }
+}
+
 fn registration(id: u32) -> v1::RegisterRequest {
     v1::RegisterRequest {
         spu_id: id,
@@ -142,7 +149,7 @@ fn registration(id: u32) -> v1::RegisterRequest {
         address: format!("127.0.0.1:{id}"),
         volumes: vec![facts(id, v1::DiskLevel::Normal)],
         protocol_min: 1,
-        protocol_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
+        protocol_max: FeatureLevel::NEWEST.to_wire(),
         ..Default::default()
     }
 }
@@ -174,9 +181,9 @@ impl Node {
                     incarnation,
                     sequence,
                     volumes: [facts(id, level)].into_iter().chain(further_volumes.clone()).collect(),
-                    process: memories.borrow().map(|memory: v1::MemoryLevel| v1::ProcessFacts {
-                        memory: memory.into(),
-                        ..Default::default()
+                    process: Some(v1::ProcessFacts {
+                        memory: memories.borrow().map_or(0, |memory: v1::MemoryLevel| memory.into()),
+                        ..process()
                     }),
                     ..Default::default()
                 };

@@ -31,7 +31,6 @@ mod reach;
 mod risk;
 mod slow_return;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, SpuId, VolumeId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1;
@@ -303,7 +302,7 @@ fn dismiss_members(state: &ClusterState, rules: Rules, partition: &mut Partition
         partition.replicas.iter().rev().filter(|replica| Some(replica.spu) != leader).collect();
     // A member that a move is about to remove must not push out one that stays.
     if let Some(moving) = &partition.reassignment
-        && state.feature_level().has(Feature::SelfHealing)
+        && !crate::cluster::ignores_moves_in_dismissals(state)
     {
         followers.sort_by_key(|replica| moving.to.iter().any(|(spu, _)| *spu == replica.spu));
     }

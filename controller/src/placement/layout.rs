@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1;
@@ -100,9 +99,6 @@ pub struct Layout {
     pub(super) excluded: Vec<Excluded>,
     /// See [`Volume::load_with`].
     pub(super) nominal: u64,
-    /// False below feature level 9. Replicas then leave only drained nodes and volumes at level throttle or worse, and only
-    /// for other nodes.
-    pub(super) heals: bool,
 }
 
 impl Index<VolumeIndex> for Layout {
@@ -142,7 +138,6 @@ impl Layout {
             partitions: Vec::new(),
             excluded: excluded(state, facts),
             nominal: 1,
-            heals: state.feature_level().has(Feature::SelfHealing),
         };
         let largest = layout.largest_usable();
         let floods: BTreeSet<TopicId> =

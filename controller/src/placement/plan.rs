@@ -36,18 +36,12 @@ pub struct Aims {
 
 /// Plans all moves that the aims ask for and that fit.
 pub fn plan(layout: Layout, aims: &Aims) -> Plan {
-    let heals = layout.heals;
     let mut planning = Planning::of(layout, aims);
-    let mut has_outage = false;
-    if heals {
-        planning.rebuild();
-        has_outage = !end_outages(&mut planning);
-        move_limited_floods(&mut planning);
-    }
+    planning.rebuild();
+    let has_outage = !end_outages(&mut planning);
+    move_limited_floods(&mut planning);
     planning.empty(StepAim::Drain, |volume| volume.is_drained);
-    if heals {
-        planning.separate_racks(has_outage);
-    }
+    planning.separate_racks(has_outage);
     relieve(&mut planning);
     // These moves could undo those that make room.
     if !has_outage {
@@ -230,9 +224,7 @@ impl Planning<'_> {
     }
 
     fn prepare_for_growth_and_even_out(&mut self) {
-        if self.draft.layout.heals {
-            foresee(self);
-        }
+        foresee(self);
         if self.aims.balances && self.draft.plan.steps.is_empty() {
             balance(self);
         }

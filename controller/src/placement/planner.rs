@@ -34,8 +34,8 @@ pub struct PlannerSettings {
     pub relief_after: Duration,
     /// Time for which a volume must be away before its replicas are rebuilt.
     pub rebuild_after: Duration,
-    /// True if the volumes should be used evenly. `None` stands for true from feature level 9 on.
-    pub balances: Option<bool>,
+    /// True if the volumes should be used evenly.
+    pub balances: bool,
     /// Rate at which one node copies replicas; 0 for no limit.
     pub bytes_per_second: u64,
 }
@@ -99,12 +99,11 @@ impl Planner {
     /// Looks at the running moves, and plans again.
     pub fn review(&mut self, sight: &Sight<'_>) -> Decisions {
         let layout = Layout::of(sight.state, sight.facts, sight.sizes);
-        let heals = layout.heals;
         self.waits.look(sight, &layout, self.settings.rebuild_after);
         self.vacated.look(sight, &layout);
         let cancel = self.follow(sight, &layout);
         let aims = Aims {
-            balances: self.settings.balances.unwrap_or(heals),
+            balances: self.settings.balances,
             is_asked: false,
             absences: self.waits.absences().clone(),
             vacated: self.vacated.places(),
@@ -124,12 +123,9 @@ impl Planner {
             // A short move may end before the next review.
             self.rest(step.partition, planned.cause, [step.from, step.to], sight.now);
             self.vacated.note_own_move(step.from);
-            // Controllers of earlier versions know no such cause.
-            let cause = if !heals && step.aim == StepAim::Balance { MoveCause::Asked } else { planned.cause };
-            start.push(Move { cause, ..planned });
+            start.push(planned);
         }
-        let other_ends =
-            running(sight.state).filter(|_| heals).filter_map(|(id, ..)| other_end(sight.state, id));
+        let other_ends = running(sight.state).filter_map(|(id, ..)| other_end(sight.state, id));
         start.extend(other_ends.filter(|changed| cancel.iter().all(|(id, _)| *id != changed.partition)));
         let outlook = outlook::of_review(sight, &self.settings, &self.running, &plan, &delays);
         Decisions { cancel, start, outlook }

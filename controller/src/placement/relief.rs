@@ -23,7 +23,7 @@ struct Offer {
 
 pub(super) fn relieve(planning: &mut Planning<'_>) {
     let layout = &planning.draft.layout;
-    let acts_early = layout.heals && !planning.aims.is_asked;
+    let acts_early = !planning.aims.is_asked;
     let mildest = if acts_early { Condition::Near } else { Condition::Tight };
     let mut short = layout.volumes_where(|volume| (mildest..=Condition::Full).contains(&volume.condition));
     short.sort_by_key(|volume| Reverse(layout[*volume].condition));

@@ -182,10 +182,7 @@ impl Planning<'_> {
         to: VolumeIndex,
     ) -> bool {
         let layout = &self.draft.layout;
-        to != departure.from
-            && layout[to].is_in_service()
-            && (layout.heals || layout[departure.from].place.0 != layout[to].place.0)
-            && !self.draft.shares_node(to, others)
+        to != departure.from && layout[to].is_in_service() && !self.draft.shares_node(to, others)
     }
 
     fn is_resting(&self, partition: &PlacedPartition, volume: VolumeIndex) -> bool {

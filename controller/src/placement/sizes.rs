@@ -85,7 +85,7 @@ impl Sizes {
         self.nodes.get(&spu)?.logs.get(&(partition, volume)).copied()
     }
 
-    /// False for a node of an earlier version, which reports no sizes.
+    /// False for a node that has reported no sizes yet.
     fn knows(&self, spu: SpuId) -> bool {
         self.nodes.contains_key(&spu)
     }

@@ -154,13 +154,6 @@ impl Metadata {
         })
     }
 
-    #[cfg(test)]
-    pub(super) fn set_level(&mut self, level: FeatureLevel) {
-        let mut cluster = crate::cluster::testing::Cluster { state: self.state.clone(), index: self.index };
-        cluster.set_level(level);
-        self.state = cluster.state;
-    }
-
     fn apply(&mut self, change: Change) -> Outcome {
         self.index += 1;
         let time_ms = self.date_ms();

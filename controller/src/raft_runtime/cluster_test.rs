@@ -352,7 +352,12 @@ async fn an_entry_of_newer_rules_stops_a_controller_before_it_diverges() {
         assert!(why.contains("upgrade it"), "{why}");
         assert!(applied >= last.index && !leads);
         drop(stopped);
-        sites[0].host.clock.timeout(LONG, sites[0].handle().outdated()).await.expect("the process must end");
+        sites[0]
+            .host
+            .clock
+            .timeout(LONG, sites[0].handle().level_conflict())
+            .await
+            .expect("the process must end");
         // The applied state can still be read.
         assert_eq!(sites[0].handle().view().state.no_ops(), 0);
     }

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::budget::JournalBudget;
 use super::disk_room::DiskRoom;
+use super::start::LevelConflict;
 use crate::cluster::{ClusterState, Growth, Outcome};
 
 /// Result of a proposal that was committed and applied on this controller.
@@ -246,7 +247,7 @@ pub(super) enum Command {
 /// answer, not the proposal.
 #[derive(Clone)]
 pub struct RaftHandle {
-    pub(super) outdated: watch::Receiver<bool>,
+    pub(super) conflict: watch::Receiver<Option<LevelConflict>>,
     pub(super) host: Host,
     pub(super) commands: mpsc::Sender<Command>,
     pub(super) view: watch::Receiver<Arc<View>>,
@@ -264,11 +265,14 @@ impl std::fmt::Debug for RaftHandle {
 }
 
 impl RaftHandle {
-    /// Resolves when this controller learns that the cluster is at a feature level that this build does not support. It has
-    /// applied nothing of that level, and takes no further part. Cancel safe.
-    pub async fn outdated(&self) {
-        if self.outdated.clone().wait_for(|outdated| *outdated).await.is_err() {
-            std::future::pending::<()>().await;
+    /// Resolves when this controller learns that the cluster is at a feature level that this build does not run at. It then
+    /// takes no further part. Cancel safe.
+    pub async fn level_conflict(&self) -> LevelConflict {
+        let found =
+            self.conflict.clone().wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
+        match found {
+            Some(conflict) => conflict,
+            None => std::future::pending().await,
         }
     }
 

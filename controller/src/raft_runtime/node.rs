@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use plimsoll_host::Host;
+use plimsoll_proto::feature::{FeatureLevel, OlderServer};
 use plimsoll_proto::ids::ControllerId;
 use plimsoll_proto::v1;
 use prost::Message as _;
@@ -30,6 +31,7 @@ use super::projection::Projection;
 use super::recall::{Memory, Standing};
 use super::service::Incoming;
 use super::settings::RaftSettings;
+use super::start::LevelConflict;
 use super::wire::{self, LocalLog, Refused};
 use crate::cluster::{ClusterState, Outcome, RULES_VERSION, level_of};
 
@@ -92,13 +94,18 @@ pub(super) struct Node {
     pub(super) linker: Linker,
     /// Terms and positions of the other controllers, as seen in their messages.
     pub(super) memory: Memory,
-    /// See [`super::RaftHandle::outdated`].
-    pub(super) outdated: watch::Sender<bool>,
+    /// See [`super::RaftHandle::level_conflict`].
+    pub(super) conflict: watch::Sender<Option<LevelConflict>>,
 }
 
 impl Node {
     pub(super) fn leads(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
+    }
+
+    /// False until the entries that restore or migrate the cluster are applied.
+    pub(super) fn may_serve(&self) -> bool {
+        !self.awaits_restore() && !self.state.awaits_migration()
     }
 
     pub(super) fn journal_state(&self) -> JournalState {
@@ -170,13 +177,19 @@ impl Node {
 
     /// Handles a message of a peer. `wire::decode` has checked it.
     pub(super) fn step(&mut self, incoming: Incoming, now: Duration) {
-        let Incoming { message, disk_full, journal_capacity, heard } = incoming;
+        let Incoming { message, disk_full, journal_capacity, heard, level_min } = incoming;
         if let Some(peer) = self.peers.get_mut(&ControllerId(message.from)) {
             peer.last_heard = Some(now);
             peer.disk_full = disk_full;
             peer.journal_capacity = journal_capacity;
         }
         if !matches!(self.health, Health::Healthy) {
+            return;
+        }
+        if self.state.awaits_migration() && level_min < FeatureLevel::OLDEST {
+            let older = OlderServer { server: format!("controller {}", message.from) };
+            self.fail(older.to_string());
+            self.conflict.send_replace(Some(LevelConflict::OlderServer(older)));
             return;
         }
         let found = Standing { term: self.raw.raft.term, index: self.raw.raft.raft_log.last_index() };
@@ -256,7 +269,7 @@ impl Node {
             match ClusterState::decode_snapshot(&ready.snapshot().data) {
                 Ok(state) => self.restore(state, position),
                 Err(error) => {
-                    self.outdated.send_replace(error.is_newer());
+                    self.conflict.send_replace(error.is_newer().then_some(LevelConflict::Outdated));
                     return self.fail(format!("the stored snapshot is unreadable: {error}"));
                 }
             }
@@ -358,14 +371,21 @@ impl Node {
             }
         };
         if change.rules > RULES_VERSION {
-            self.outdated.send_replace(true);
+            self.conflict.send_replace(Some(LevelConflict::Outdated));
             return Err(format!(
                 "entry {index} needs feature level {}, but this controller supports only level {}; upgrade it and keep its data directory",
                 level_of(change.rules),
                 level_of(RULES_VERSION)
             ));
         }
+        let before = self.state.feature_level();
         let applied = self.state.apply(index, &change);
+        if before < FeatureLevel::OLDEST && !self.state.awaits_migration() {
+            let level = self.state.feature_level();
+            tracing::info!(
+                "the feature level was raised from {before} to {level}; servers of level {before} can't start any more"
+            );
+        }
         self.state_changed = true;
         self.feed.changed(&self.state, &applied.touched);
         let changed = matches!(applied.outcome, Outcome::Changed(_));

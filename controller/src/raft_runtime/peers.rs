@@ -9,6 +9,7 @@ use plimsoll_host::config::Secret;
 use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::retry::Backoff;
 use plimsoll_host::{ChannelOptions, Host, Task};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_proto::v1;
 use plimsoll_proto::v1::raft_peer_client::RaftPeerClient;
@@ -133,6 +134,7 @@ impl PeerSender {
             parts: 0,
             heard_term: heard.term,
             heard_index: heard.index,
+            feature_level_min: FeatureLevel::OLDEST.to_wire(),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, entry::Change};
@@ -79,10 +80,7 @@ impl Node {
                 known.map_or(ProposeError::NoQuorum, |known| ProposeError::NotLeader { leader: Some(known) })
             );
         }
-        if self.state.cluster_id().is_none()
-            || self.awaits_restore()
-            || self.raw.raft.lead_transferee.is_some()
-        {
+        if self.state.cluster_id().is_none() || !self.may_serve() || self.raw.raft.lead_transferee.is_some() {
             return Err(ProposeError::NoQuorum);
         }
         if !self.pending.has_room() {
@@ -175,7 +173,8 @@ impl Node {
     }
 
     /// The first leader of a new or restored cluster proposes its identity. If two leaders do, the entry that is applied
-    /// first wins. The first administrator follows at once. If that entry is lost, the next leader proposes it.
+    /// first wins. The first administrator follows at once. A migration goes before both. If an entry is lost, the next
+    /// leader proposes it.
     pub(super) fn propose_bootstrap(&mut self) -> bool {
         let term = self.raw.raft.term;
         let is_new = self.state.cluster_id().is_none();
@@ -184,7 +183,7 @@ impl Node {
         let due = self.leads()
             && matches!(self.health, Health::Healthy)
             && self.applied.1 == term
-            && (is_new || self.awaits_restore() || first_admin.is_some())
+            && (is_new || !self.may_serve() || first_admin.is_some())
             && self.bootstrap_proposed_in != term;
         if !due {
             return false;
@@ -196,9 +195,9 @@ impl Node {
         self.bootstrap_proposed_in = term;
         let (level, identity) = match is_new {
             true => (self.settings.feature_level, Some(self.bootstrap_change())),
-            false => (self.state.feature_level(), self.restore_change()),
+            false => (self.state.feature_level().max(FeatureLevel::OLDEST), self.restore_change()),
         };
-        identity.into_iter().chain(access).all(|change| {
+        self.migration_change().into_iter().chain(identity).chain(access).all(|change| {
             let entry = v1::Entry {
                 rules: rules_of(level),
                 proposal_id: self.host.random.id16().to_vec().into(),

@@ -30,11 +30,11 @@ impl Node {
     fn picture(&mut self, now: Duration) -> View {
         let raft = &self.raw.raft;
         let healthy = matches!(self.health, Health::Healthy);
-        let state = match (self.state_changed, self.awaits_restore()) {
+        let state = match (self.state_changed, self.may_serve()) {
             (false, _) => self.view.borrow().state.clone(),
-            // The state still names the storage nodes of the original cluster.
-            (true, true) => Arc::new(ClusterState::empty()),
-            (true, false) => Arc::new(self.state.clone()),
+            // The state still names the storage nodes of the original cluster, or has a level that no session knows.
+            (true, false) => Arc::new(ClusterState::empty()),
+            (true, true) => Arc::new(self.state.clone()),
         };
         // All entries of former terms are applied as soon as one of this term is.
         let is_leader =

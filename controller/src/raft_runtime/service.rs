@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use plimsoll_host::Host;
 use plimsoll_host::config::Secret;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_proto::v1::raft_peer_server::{RaftPeer, RaftPeerServer};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -43,6 +44,8 @@ pub(super) struct Incoming {
     pub(super) journal_capacity: Option<u64>,
     /// Last term and entry that the peer has seen of this controller.
     pub(super) heard: Standing,
+    /// The lowest feature level that the peer runs at.
+    pub(super) level_min: FeatureLevel,
 }
 
 impl PeerService {
@@ -64,7 +67,9 @@ impl PeerService {
         self.memory.note(&decoded);
         let heard = Standing { term: message.heard_term, index: message.heard_index };
         let journal_capacity = Some(message.journal_capacity).filter(|bytes| *bytes > 0);
-        let incoming = Incoming { message: decoded, disk_full: message.disk_full, journal_capacity, heard };
+        let level_min = FeatureLevel::from_wire(message.feature_level_min);
+        let incoming =
+            Incoming { message: decoded, disk_full: message.disk_full, journal_capacity, heard, level_min };
         match self.inbox.try_send(incoming) {
             Ok(()) => Ok(()),
             // The sender of a snapshot must know, so that it repeats it. The library repeats other messages

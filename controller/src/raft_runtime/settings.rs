@@ -113,8 +113,12 @@ impl RaftSettings {
         if !(1..=90).contains(&self.compact_fill_percent) || self.compact_entries == 0 {
             return Err("compact_fill_percent must be 1 to 90 and compact_entries at least 1".to_owned());
         }
-        if !self.feature_level.is_supported() {
-            return Err(format!("feature_level must be from 1 to {}", FeatureLevel::NEWEST));
+        if !(FeatureLevel::OLDEST..=FeatureLevel::NEWEST).contains(&self.feature_level) {
+            return Err(format!(
+                "feature_level must be {} or {}",
+                FeatureLevel::OLDEST,
+                FeatureLevel::NEWEST
+            ));
         }
         if let Some(name) = &self.first_admin {
             check_name(name).map_err(|invalid| format!("first_admin: {invalid}"))?;

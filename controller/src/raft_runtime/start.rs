@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use plimsoll_host::Host;
-use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::feature::{FeatureLevel, OlderServer};
 use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_storage::fs::SharedDisk;
 use raft::{Config, RawNode, ReadOnlyOption};
@@ -59,12 +59,9 @@ pub enum StartError {
         /// Id of this controller.
         id: u64,
     },
-    /// The cluster is at a feature level above that of this build. Exit code 7.
-    #[error(
-        "the cluster is at a feature level above {}, which is the highest that this controller supports; install a newer version and keep the data directory",
-        FeatureLevel::NEWEST
-    )]
-    Outdated,
+    /// The cluster is at a feature level that this build does not run at. Exit code 7.
+    #[error(transparent)]
+    Level(#[from] LevelConflict),
     /// The snapshot in the journal can't be read.
     #[error(
         "the snapshot in journal {journal} is unreadable: {why}; restore the data directory, or start a new controller with another --id"
@@ -108,6 +105,20 @@ pub enum StartError {
     ThreadEnded,
 }
 
+/// Reasons why a controller can't take part at the feature level of its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LevelConflict {
+    /// The level is above that of this build.
+    #[error(
+        "the cluster is at a feature level above {}, which is the highest that this controller supports; install a newer version and keep the data directory",
+        FeatureLevel::NEWEST
+    )]
+    Outdated,
+    /// The cluster needs a migration, but an older server still runs.
+    #[error(transparent)]
+    OlderServer(OlderServer),
+}
+
 /// Starts the Raft thread, and on the current runtime the senders to the peers. Waits until the stored data is
 /// read and applied. Needs no free disk space.
 ///
@@ -129,9 +140,9 @@ pub async fn start(
     let (inbox, message_queue) = mpsc::channel(service::INBOX);
     let (peer_events, peer_queue) = mpsc::channel(service::INBOX);
     let (view_sender, view) = watch::channel(Arc::new(blank_view(identity.cluster_id())));
-    let (outdated, outdated_seen) = watch::channel(false);
+    let (conflict, conflict_seen) = watch::channel(None);
     let handle = RaftHandle {
-        outdated: outdated_seen,
+        conflict: conflict_seen,
         host: host.clone(),
         commands,
         view: view.clone(),
@@ -161,13 +172,13 @@ pub async fn start(
         room_sense,
         memory,
         view: view_sender,
-        outdated,
+        conflict,
         told_commit: Arc::clone(&handle.told_commit),
     };
     let events = Events { commands: command_queue, messages: message_queue, peers: peer_queue };
     host.tasks.spawn_thread("raft", move || {
         Box::pin(async move {
-            match build(parts) {
+            match build(parts).await {
                 Ok(node) => {
                     drop(started.send(Ok(())));
                     Box::pin(thread::run(*node, events)).await;
@@ -190,12 +201,12 @@ struct NodeInputs {
     room_sense: Option<RoomSense>,
     memory: Memory,
     view: watch::Sender<Arc<View>>,
-    outdated: watch::Sender<bool>,
+    conflict: watch::Sender<Option<LevelConflict>>,
     told_commit: Arc<AtomicU64>,
 }
 
 /// Reads the stored data and creates the node. Blocks, so it runs on the thread.
-fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
+async fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
     let NodeInputs {
         host,
         settings,
@@ -206,7 +217,7 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
         room_sense,
         memory,
         view,
-        outdated,
+        conflict,
         told_commit,
     } = parts;
     let mut recovered = journal.load()?;
@@ -218,13 +229,8 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
     recovered.hard_state.commit = recovered.hard_state.commit.max(loaded.applied.0);
     let config = config(&settings, loaded.applied.0);
     let log = LogStore::new(journal, recovered, voters);
-    let single = log.voters() == [settings.id.0];
     let quiet = slog::Logger::root(slog::Discard, slog::o!());
-    let mut raw = RawNode::new(&config, log, &quiet).map_err(|error| StartError::Raft(error.to_string()))?;
-    if single {
-        // As the only voter, this controller can start an election at once.
-        raw.campaign().map_err(|error| StartError::Raft(error.to_string()))?;
-    }
+    let raw = RawNode::new(&config, log, &quiet).map_err(|error| StartError::Raft(error.to_string()))?;
     let feed = MetadataFeed::start(&host, store, loaded.stored, settings.metadata_interval);
     let now = host.clock.now();
     let mut node = Box::new(Node {
@@ -245,7 +251,7 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
         settle_at: Duration::ZERO,
         used_after_compaction: 0,
         view,
-        outdated,
+        conflict,
         told_commit,
         host,
         settings,
@@ -256,6 +262,12 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
     });
     node.relink();
     node.drive(now);
+    node.refuse_older_servers().await.map_err(LevelConflict::OlderServer)?;
+    if node.raw.store().voters() == [node.settings.id.0] {
+        // As the only voter, this controller can start an election at once.
+        node.raw.campaign().map_err(|error| StartError::Raft(error.to_string()))?;
+        node.drive(node.host.clock.now());
+    }
     Ok(node)
 }
 
@@ -374,7 +386,7 @@ fn load_state(
     }
     let state =
         ClusterState::decode_snapshot(&recovered.snapshot.data).map_err(|error| match error.is_newer() {
-            true => StartError::Outdated,
+            true => LevelConflict::Outdated.into(),
             false => StartError::Snapshot { journal: journal.to_owned(), why: error.to_string() },
         })?;
     Ok(Loaded { state, applied, stored: false })
@@ -385,7 +397,7 @@ fn load_state(
 fn take_stored(recovered: &Recovered, stored: Stored) -> Result<Option<Loaded>, StartError> {
     let state = match ClusterState::from_records(stored.records) {
         Ok(state) => state,
-        Err(error) if error.is_newer() => return Err(StartError::Outdated),
+        Err(error) if error.is_newer() => return Err(LevelConflict::Outdated.into()),
         Err(_) => return Ok(None),
     };
     let applied = (stored.applied_index, stored.applied_term);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use plimsoll_host::config::Secret;
 use plimsoll_host::{ChannelOptions, Host, Probe};
 use plimsoll_proto::ids::{ClusterId, ControllerId, Incarnation, SpuId};
+use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::peer_client::PeerClient;
 use plimsoll_proto::v1::raft_peer_client::RaftPeerClient;
 use plimsoll_proto::v1::{self, ErrorDetail, ProbeSight, Reason};
@@ -18,6 +19,7 @@ use crate::liveness::Sight;
 
 /// Time limit of a probe for another controller.
 const LOOK_MAX: Duration = Duration::from_secs(1);
+const STATUS_MAX: Duration = Duration::from_secs(1);
 /// Most probes for other controllers at the same time. Further ones are refused; their callers ignore this
 /// controller as a witness.
 const LOOKS_MAX: usize = 64;
@@ -77,7 +79,7 @@ impl Vantage {
     }
 
     /// Asks the controller at `address` to probe that run. `None` if it is no witness: it did not answer in
-    /// time, does not know this run, or is of a version without such probes. Cancel safe.
+    /// time, or does not know this run. Cancel safe.
     pub(crate) async fn ask(&self, run: Run, address: &str, limit: Duration) -> Option<Sight> {
         let channel = self.host.network.channel(address, &ChannelOptions::default()).ok()?;
         let request = v1::ProbeRequest {
@@ -124,6 +126,13 @@ impl Vantage {
             Sight::Silent => ProbeSight::Silent,
         })
     }
+}
+
+/// The status as another controller sees it. `None` if it does not answer in time.
+pub(crate) async fn status_of(host: &Host, address: &str) -> Option<v1::ClusterStatusResponse> {
+    let mut admin = AdminClient::new(host.network.channel(address, &ChannelOptions::default()).ok()?);
+    let asked = admin.cluster_status(v1::ClusterStatusRequest { stale: true });
+    Some(host.clock.timeout(STATUS_MAX, asked).await.ok()?.ok()?.into_inner())
 }
 
 fn bytes(cluster_id: Option<ClusterId>) -> Bytes {

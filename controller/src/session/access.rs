@@ -7,7 +7,6 @@ use plimsoll_proto::access::{
     Access, Caller, Credential, Mechanism, Resource, RuleSet, Verifier, check_rule, join_rules, secret_bytes,
     spelled_out, split_rules,
 };
-use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::change_access_request::Change as Asked;
@@ -22,8 +21,6 @@ use crate::raft_runtime::View;
 
 /// Attempts when another request changes users or permissions in between.
 const ATTEMPTS: u32 = 5;
-/// Most bytes of an entry with all users and permissions. A journal may be as small as 1 MiB.
-const BYTES_MAX: usize = 256 << 10;
 /// Time limit for another controller to tell if it uses TLS.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
@@ -51,7 +48,7 @@ pub(super) async fn change(
     for _ in 0..ATTEMPTS {
         let view = shared.current().await?;
         let before = view.state.access();
-        let after = changed_at(view.state.feature_level(), before, asked.clone())?;
+        let after = changed(before, &asked)?;
         if after == **before {
             return Ok(listed(&view.state, permit, is_brief));
         }
@@ -68,12 +65,8 @@ pub(super) async fn change(
         if !before.is_on() && !after.is_off() && after.enforcement() != before.enforcement() {
             servers_use_tls(shared, &view).await?;
         }
-        let change = if view.state.feature_level().has(Feature::ManyRules) {
-            let acls = after.rules().changes_since(before.rules());
-            Change::PatchAccess(with_secret(v1::Access { acls, ..after.without_rules() })?)
-        } else {
-            Change::SetAccess(with_secret(after.to_wire())?)
-        };
+        let acls = after.rules().changes_since(before.rules());
+        let change = Change::PatchAccess(with_secret(v1::Access { acls, ..after.without_rules() })?);
         let proposed = shared.propose(change).await?;
         match proposed.applied {
             Outcome::Changed(_) => {
@@ -152,23 +145,6 @@ fn done(asked: &Asked) -> String {
 
 fn refused(invalid: Invalid) -> ErrorDetail {
     answer::invalid(invalid.to_string())
-}
-
-/// As [`changed`], with only what every server of this level can read.
-fn changed_at(level: FeatureLevel, before: &Access, mut asked: Asked) -> Result<Access, ErrorDetail> {
-    if let Asked::SetUser(v1::SetUser { user: Some(user), .. }) = &mut asked
-        && !level.has(Feature::KafkaAccess)
-    {
-        user.sha512 = None;
-    }
-    let after = changed(before, &asked)?;
-    let is_large = after.bytes() > BYTES_MAX;
-    after
-        .features()
-        .chain(is_large.then_some(Feature::ManyRules))
-        .try_for_each(|feature| level.require(feature))
-        .map_err(|detail| *detail)?;
-    Ok(after)
 }
 
 /// Returns users and permissions after a change.

@@ -135,20 +135,6 @@ fn an_edit_may_be_repeated_and_takes_only_what_it_names() {
 }
 
 #[test]
-fn below_the_feature_level_users_are_stored_as_earlier_versions_do() {
-    let (level, access) = (FeatureLevel::from_wire(2), with(vec![administrator("ops")]));
-    let after = changed_at(level, &access, user("app", false)).expect("as before");
-    assert!(after.is_on() && after.to_wire().users[0].sha512.is_none());
-    for asked in
-        [Asked::SetAudit(true), user("Jane Doe", false), Asked::AddRule(rule("a", "t", &[Operation::All]))]
-    {
-        let refused = changed_at(level, &access, asked.clone()).expect_err("level 3");
-        assert_eq!(refused.reason(), Reason::FeatureDisabled);
-        assert!(changed_at(FeatureLevel::NEWEST, &access, asked).is_ok());
-    }
-}
-
-#[test]
 fn nobody_locks_the_cluster_or_himself_out() {
     let admin = |name: &str| rule(name, "", &[Operation::Admin]);
     let (none, alice) = (with(Vec::new()), with(vec![admin("alice")]));
@@ -195,48 +181,10 @@ fn fifty_thousand_rules_fit_and_a_change_names_only_its_own() {
             &[Operation::Produce],
         )
     };
-    let (old, before) = (FeatureLevel::from_wire(11), with((1..50_000).map(one).collect()));
-    let full = changed_at(FeatureLevel::NEWEST, &before, Asked::AddRule(one(0))).expect("the last one");
+    let before = with((1..50_000).map(one).collect());
+    let full = changed(&before, &Asked::AddRule(one(0))).expect("the last one");
     assert_eq!(full.rules().changes_since(before.rules()), [one(0).into()]);
     assert!(changed(&full, &Asked::AddRule(one(50_000))).expect_err("too many").message.contains("50,000"));
-
-    let wanted = Some(v1::LoginSettings { mapping_rules: "DEFAULT".to_owned(), ..Default::default() });
-    for (before, asked) in [
-        (with((1..=1000).map(one).collect()), Asked::AddRule(one(0))),
-        (Access::default(), Asked::AddAcl(v1::Acl::from(one(0)).denying())),
-        (
-            Access::default(),
-            Asked::SetLogins(v1::LoginsChange {
-                expected: Some(Default::default()),
-                wanted,
-                ..Default::default()
-            }),
-        ),
-    ] {
-        assert_eq!(changed_at(old, &before, asked).expect_err("too new").reason(), Reason::FeatureDisabled);
-    }
-}
-
-#[test]
-fn the_new_settings_of_an_issuer_wait_for_their_level() {
-    let plain = v1::TokenIssuer { url: "https://a".into(), audience: "a".into(), ..Default::default() };
-    let set_at = |level, issuer: v1::TokenIssuer| {
-        let wanted = Some(v1::LoginSettings { issuers: vec![issuer], ..Default::default() });
-        let change = v1::LoginsChange { expected: Some(Default::default()), wanted, ..Default::default() };
-        let after = changed_at(FeatureLevel::from_wire(level), &Access::default(), Asked::SetLogins(change));
-        after.map(drop).map_err(|refusal| refusal.reason())
-    };
-    assert_eq!(set_at(14, plain.clone()), Ok(()));
-    for issuer in [
-        v1::TokenIssuer { more_audiences: vec!["b".into()], ..plain.clone() },
-        v1::TokenIssuer { fallback_user_claim: "oid".into(), ..plain.clone() },
-        v1::TokenIssuer { groups_separator: ",".into(), ..plain.clone() },
-        v1::TokenIssuer { proxy: "http://proxy:3128".into(), ..plain.clone() },
-        v1::TokenIssuer { accepted_tokens: v1::AcceptedTokens::TypedAccess.into(), ..plain.clone() },
-    ] {
-        assert_eq!(set_at(14, issuer.clone()), Err(Reason::FeatureDisabled), "{issuer:?}");
-        assert_eq!(set_at(15, issuer), Ok(()));
-    }
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Tells in the events who did what (`docs/rfcs/0060-who-did-it.md`).
 
 use plimsoll_proto::action::{ACTIONS_MAX, Action, signed};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1::backup_entry::Step;
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use prost::Message as _;
@@ -93,15 +92,13 @@ fn settings(changes: &v1::SettingChanges) -> Vec<String> {
     defaults.chain(groups).chain(group_defaults).collect()
 }
 
-/// Commits events about actions. Below their feature level it does nothing.
+/// Commits events about actions.
 pub(super) async fn note(shared: &Shared, events: Vec<v1::ClusterEvent>) -> Result<(), ErrorDetail> {
     let is_action =
         |it: &v1::ClusterEvent| Action::KINDS.contains(&&*it.kind) && it.encoded_len() <= EVENT_BYTES_MAX;
     if events.len() > ACTIONS_MAX || !events.iter().all(is_action) {
         return Err(answer::invalid("a report has at most 100 short events about actions"));
     }
-    if shared.leading()?.state.feature_level().has(Feature::Actors) {
-        shared.change(Change::NoteActions(v1::NoteActionsRequest { events })).await?;
-    }
+    shared.change(Change::NoteActions(v1::NoteActionsRequest { events })).await?;
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! Changes of topics that are in use.
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::protection;
 use plimsoll_proto::settings::{flush, minimum};
@@ -26,21 +25,16 @@ pub(super) async fn alter(
         kafka_settings::expect(topic, &request)?;
         let config = altered(&topic.config, &kafka_settings::completed(topic, &request))
             .map_err(|error| answer::invalid(error.to_string()))?;
-        view.state.feature_level().allow_config(&config).map_err(|detail| *detail)?;
         protection::allow_change(&topic.name, &topic.config, &config).map_err(|detail| *detail)?;
         super::remote::allow(shared, &config).await?;
-        if topic.config.remote_storage && !config.remote_storage {
-            view.state.feature_level().require(Feature::Spilling).map_err(|detail| *detail)?;
-        }
         let mut wanted = kafka_settings::after(topic, &request, &config);
-        if request.kafka_settings.is_none() && view.state.feature_level().has(Feature::FollowingMinimum) {
+        if request.kafka_settings.is_none() {
             minimum::note(&mut wanted, request.min_in_sync());
+            if request.flush.is_some() {
+                flush::note(&mut wanted, request.flush());
+            }
         }
-        let gives_flush = request.kafka_settings.is_none() && request.flush.is_some();
-        if gives_flush && view.state.feature_level().has(Feature::KafkaSettings) {
-            flush::note(&mut wanted, request.flush());
-        }
-        kafka_settings::check(&view.state, &wanted)?;
+        kafka_settings::check(&wanted)?;
         let shown = Some(flush::acting(config, &wanted, topic.inherited.as_ref()));
         if config == topic.config && wanted == topic.kafka_settings {
             let version = view.state.version().0;
@@ -52,8 +46,7 @@ pub(super) async fn alter(
             is_spill: false,
             config: Some(config),
             // Also if they stay the same: a setting that is added meanwhile may be one that this request overrides.
-            kafka_settings: (view.state.feature_level().has(Feature::KafkaSettings))
-                .then(|| v1::KafkaSettingsChange { expected: topic.kafka_settings.clone(), wanted }),
+            kafka_settings: Some(v1::KafkaSettingsChange { expected: topic.kafka_settings.clone(), wanted }),
         };
         let proposed = shared.propose(Change::AlterTopic(entry)).await?;
         match proposed.applied {
@@ -89,7 +82,6 @@ pub(super) async fn add_partitions(
                 crate::cluster::PARTITIONS_MAX
             )));
         }
-        view.state.feature_level().allow_partitions(request.total).map_err(|detail| *detail)?;
         let config = v1::TopicConfig { partitions: request.total, ..topic.config };
         let placed = topics::place(shared, &view.state, &config, request.total - there, &request.nodes)?;
         let entry = v1::AddPartitionsEntry { topic_id: id.to_bytes(), expected: there, partitions: placed };

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use plimsoll_proto::backup::{INTERVAL_MS, add_leadership};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::v1::change_backup_request::Step as Asked;
@@ -68,8 +67,6 @@ pub(super) async fn configure(
     if request.spills.is_none() && request.backup_interval_ms.is_none() {
         return Ok(unchanged);
     }
-    let feature = if request.spills.is_some() { Feature::Spilling } else { Feature::Backup };
-    state.feature_level().require(feature).map_err(|detail| *detail)?;
     if request.backup_interval_ms.is_some_and(|ms| ms > 0 && !INTERVAL_MS.contains(&ms)) {
         return Err(answer::invalid("the interval of the back-up must be 5 seconds to 7 days"));
     }
@@ -97,7 +94,6 @@ pub(super) async fn change(
     let view = shared.current().await?;
     request::cluster(&view.state, &asked.cluster_id)?;
     request::sender(&view.state, asked.spu_id, asked.incarnation)?;
-    view.state.feature_level().require(Feature::Backup).map_err(|detail| *detail)?;
     let store = object_store(&view.state);
     let mut answer = v1::ChangeBackupResponse { version: view.state.version().0, ..Default::default() };
     let change = match asked.step.ok_or_else(|| answer::invalid("the request has no step"))? {

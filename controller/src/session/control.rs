@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::Stream;
 use plimsoll_host::Permit;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, control_server::Control, entry::Change};
@@ -60,9 +59,7 @@ impl ControlService {
                 "the storage node restarted without some of its records; these replicas can lead again when they have caught up"
             );
         }
-        if let Some(note) = losses::note(&view.state, spu, doubts.losses)
-            && view.state.feature_level().has(Feature::Actors)
-        {
+        if let Some(note) = losses::note(&view.state, spu, doubts.losses) {
             self.shared.change(Change::NoteActions(note)).await?;
         }
         if doubts.synced {
@@ -256,10 +253,7 @@ impl ControlService {
         request::cluster(&view.state, &request.cluster_id)?;
         let (spu, incarnation) = request::sender(&view.state, request.spu_id, request.incarnation)?;
         request::volumes(&request.volumes)?;
-        // Nodes of earlier versions name no volumes.
-        if !request.volumes.is_empty() {
-            self.shared.facts.refresh(spu, incarnation, request.volumes);
-        }
+        self.shared.facts.refresh(spu, incarnation, request.volumes);
         // The controllers may be the next to stop.
         let heard = |other| self.shared.facts.get(other).filter(|_| other == spu);
         if let Some(note) = holdings::next_note(&view.state, heard, true) {

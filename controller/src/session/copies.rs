@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use plimsoll_proto::copies::{LEFT_TO_CLUSTER, default_replicas};
-use plimsoll_proto::feature::{Feature, RAISE_COMMAND};
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::numbers::saturate;
@@ -30,16 +29,9 @@ pub(super) fn awaits_reports(state: &ClusterState, facts: &Facts, replicas: u32)
             .is_ok_and(|ready| ready < or_default(state, replicas))
 }
 
-/// The refusal of a placement. It names the feature level if that is the obstacle.
-pub(super) fn no_placement(shared: &Shared, state: &ClusterState, error: &NoPlacement) -> ErrorDetail {
-    let could_wait = error.available > 0 && error.wanted <= state.members();
-    let text = match could_wait && !state.feature_level().has(Feature::WaitingReplicas) {
-        true => {
-            format!("{error}; after `{RAISE_COMMAND}`, replicas can wait for nodes that are full or down")
-        }
-        false => error.to_string(),
-    };
-    ErrorDetail::not_written(Reason::NoPlacement, text).retry_after(shared.settings.facts_fresh)
+/// The refusal of a placement.
+pub(super) fn no_placement(shared: &Shared, error: &NoPlacement) -> ErrorDetail {
+    ErrorDetail::not_written(Reason::NoPlacement, error.to_string()).retry_after(shared.settings.facts_fresh)
 }
 
 /// Raises the number of replicas of a topic.
@@ -60,10 +52,9 @@ pub(super) async fn add(
         if added == 0 && total == before {
             return Ok(response(state.version().0));
         }
-        state.feature_level().require(Feature::AddReplicas).map_err(|refusal| *refusal)?;
         none_moves(topic, total)?;
         let placed = placement::additions(shared.layout(state), id, topic, total);
-        let placed = placed.map_err(|error| no_placement(shared, state, &error))?;
+        let placed = placed.map_err(|error| no_placement(shared, &error))?;
         if request.dry_run {
             return Ok(response(state.version().0));
         }
@@ -124,10 +115,7 @@ pub(super) fn due_growth(state: &ClusterState, layout: impl FnOnce() -> Layout) 
             partition.replicas.iter().filter(|replica| !partition.in_sync.contains(&replica.spu));
         outside.any(|replica| state.takes_part(replica.spu, replica.volume))
     };
-    if few.peek().is_none()
-        || !state.feature_level().has(Feature::SelfHealing)
-        || topics().any(|(_, topic)| topic.partitions.iter().any(is_copying))
-    {
+    if few.peek().is_none() || topics().any(|(_, topic)| topic.partitions.iter().any(is_copying)) {
         return None;
     }
     let layout = layout();
@@ -144,20 +132,18 @@ fn offsets_minimum(state: &ClusterState) -> Option<Change> {
     let min_in_sync = default_replicas(topic.config.replicas) - 1;
     let replicas = usize::try_from(topic.config.replicas).ok()?;
     let caught_up = || topic.partitions.iter().all(|partition| partition.in_sync.len() >= replicas);
-    (min_in_sync > topic.config.min_in_sync && caught_up())
-        .then(|| new_minimum(state, id, topic, min_in_sync))
+    (min_in_sync > topic.config.min_in_sync && caught_up()).then(|| new_minimum(id, topic, min_in_sync))
 }
 
 /// Returns the entries that let minimums follow the numbers of replicas.
 pub(super) fn due_minimums(state: &ClusterState) -> impl Iterator<Item = Change> {
-    let due =
-        |(id, topic): (&TopicId, &Arc<Topic>)| Some(new_minimum(state, *id, topic, topic.due_minimum()?));
+    let due = |(id, topic): (&TopicId, &Arc<Topic>)| Some(new_minimum(*id, topic, topic.due_minimum()?));
     offsets_minimum(state).into_iter().chain(state.topics().iter().filter_map(due))
 }
 
-fn new_minimum(state: &ClusterState, id: TopicId, topic: &Topic, min_in_sync: u32) -> Change {
+fn new_minimum(id: TopicId, topic: &Topic, min_in_sync: u32) -> Change {
     // A user may choose the present minimum meanwhile, which changes only these settings.
-    let same = || v1::KafkaSettingsChange {
+    let same = v1::KafkaSettingsChange {
         expected: topic.kafka_settings.clone(),
         wanted: topic.kafka_settings.clone(),
     };
@@ -165,7 +151,7 @@ fn new_minimum(state: &ClusterState, id: TopicId, topic: &Topic, min_in_sync: u3
         topic_id: id.to_bytes(),
         expected: Some(topic.config),
         config: Some(v1::TopicConfig { min_in_sync, ..topic.config }),
-        kafka_settings: state.feature_level().has(Feature::FollowingMinimum).then(same),
+        kafka_settings: Some(same),
         is_spill: false,
     })
 }

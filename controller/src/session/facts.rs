@@ -23,7 +23,7 @@ pub(super) struct Heard {
     pub(super) at: Duration,
     pub(super) volumes: Vec<v1::VolumeFacts>,
     pub(super) clock: ClockHeard,
-    /// Memory and files. Earlier versions do not report them.
+    /// Memory and files.
     pub(super) process: Option<v1::ProcessFacts>,
     /// True until its stream ends.
     pub(super) is_open: bool,

@@ -7,7 +7,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 use super::facts::Heard;
 use super::shared::Shared;
 use crate::cluster::ClusterState;
-use crate::raft_runtime::View;
+use crate::raft_runtime::{View, status_of};
 
 /// Raises the cluster to the newest level of this build.
 pub(super) async fn raise(
@@ -32,14 +32,8 @@ pub(super) async fn raise(
 }
 
 fn entry(view: &View, level: FeatureLevel) -> v1::RaiseFeatureLevel {
-    let runs = view.state.spus().iter();
-    v1::RaiseFeatureLevel {
-        level: level.to_wire(),
-        spus: runs
-            .map(|(id, spu)| v1::InSyncMember { spu_id: id.0, incarnation: spu.incarnation.0 })
-            .collect(),
-        controllers: view.peers.iter().map(|peer| peer.id.0).collect(),
-    }
+    let controllers = view.peers.iter().map(|peer| peer.id.0).collect();
+    v1::RaiseFeatureLevel { controllers, ..view.state.raise_to(level) }
 }
 
 /// Describes each storage node that is not known to support the level. Silence is no consent: a node that is away may
@@ -77,7 +71,7 @@ async fn controllers_below(shared: &Shared, view: &View, level: FeatureLevel) ->
 }
 
 async fn highest_of_controller(shared: &Shared, address: &str) -> Option<FeatureLevel> {
-    Some(FeatureLevel::from_wire(super::judging::status_of(shared, address).await?.feature_level_max))
+    Some(FeatureLevel::from_wire(status_of(&shared.host, address).await?.feature_level_max))
 }
 
 /// Refuses a storage node that does not support the level of the cluster.
@@ -98,9 +92,6 @@ pub(super) async fn admit_controller(
     level: FeatureLevel,
     address: &str,
 ) -> Result<(), ErrorDetail> {
-    if level == FeatureLevel::FIRST {
-        return Ok(());
-    }
     let Some(highest) = highest_of_controller(shared, address).await.filter(|highest| *highest < level)
     else {
         return Ok(());
@@ -126,7 +117,7 @@ mod tests {
         let cluster = Cluster::of(4);
         let heard = |spu: SpuId| {
             let incarnation = cluster.incarnation(spu.0) - u64::from(spu.0 == 3);
-            let feature_level_max = if spu.0 == 2 { 0 } else { FeatureLevel::NEWEST.to_wire() };
+            let feature_level_max = if spu.0 == 2 { 15 } else { FeatureLevel::NEWEST.to_wire() };
             (spu.0 != 4).then(|| Heard {
                 incarnation: Incarnation(incarnation),
                 at: Duration::ZERO,
@@ -138,16 +129,21 @@ mod tests {
             })
         };
         let obstacles = nodes_below(&cluster.state, FeatureLevel::NEWEST, heard);
-        let expected = ["node 2 supports only level 1", "node 3 does not answer", "node 4 does not answer"];
+        let expected = ["node 2 supports only level 15", "node 3 does not answer", "node 4 does not answer"];
         assert_eq!(obstacles.len(), expected.len(), "{obstacles:?}");
         assert!(obstacles.iter().zip(expected).all(|(found, words)| found.contains(words)), "{obstacles:?}");
     }
 
     #[test]
     fn a_node_registers_only_if_it_supports_the_level() {
-        for (level, protocol_min, protocol_max, admitted) in
-            [(1, 1, 1, true), (1, 1, 2, true), (2, 1, 2, true), (2, 1, 1, false), (1, 2, 3, false)]
-        {
+        for (level, protocol_min, protocol_max, admitted) in [
+            (15, 1, 15, true),
+            (15, 15, 16, true),
+            (16, 15, 16, true),
+            (16, 1, 15, false),
+            (15, 1, 14, false),
+            (15, 16, 17, false),
+        ] {
             let request = v1::RegisterRequest { protocol_min, protocol_max, ..Default::default() };
             let refused = admit_node(FeatureLevel::from_wire(level), &request).err();
             let expected = (!admitted).then_some(Reason::UnsupportedProtocol);

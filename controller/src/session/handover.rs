@@ -82,7 +82,7 @@ async fn ask_leaders(
     deadline: Duration,
 ) -> Vec<PlannedMove> {
     let mut by_leader = BTreeMap::<SpuId, Vec<PlannedMove>>::new();
-    for one in moves.iter().filter(|one| !is_old_build(shared, state, one.from)) {
+    for one in moves {
         by_leader.entry(one.from).or_default().push(*one);
     }
     let asked = by_leader.into_iter().map(|(leader, moves)| async move {
@@ -92,13 +92,6 @@ async fn ask_leaders(
         answer.map_or(moves, Option::unwrap_or_default)
     });
     futures::future::join_all(asked).await.into_iter().flatten().collect()
-}
-
-/// Builds that know no feature levels know no handovers either.
-fn is_old_build(shared: &Shared, state: &ClusterState, spu: SpuId) -> bool {
-    let heard =
-        shared.facts.get(spu).filter(|heard| Some(heard.incarnation) == state.spus().incarnation(spu));
-    heard.is_some_and(|heard| heard.process.is_none_or(|process| process.feature_level_max == 0))
 }
 
 /// Returns the moves whose successors lack records; `None` if the call failed.

@@ -104,6 +104,11 @@ impl HeartbeatStream {
         request::cluster(&view.state, &heartbeat.cluster_id)?;
         request::volumes(&heartbeat.volumes)?;
         let (spu, incarnation) = request::sender(&view.state, heartbeat.spu_id, heartbeat.incarnation)?;
+        // A node of an older version that ran unseen during the migration must register again, and is then refused.
+        let level_max = heartbeat.process.as_ref().map_or(0, |process| process.feature_level_max);
+        if level_max < view.state.feature_level().to_wire() {
+            return Err(answer::stale_incarnation(None));
+        }
         self.sender = Some((spu, incarnation));
         let heard = Heard {
             incarnation,

@@ -7,13 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_health::{Judgement, Picture, take_own_answer};
-use plimsoll_host::ChannelOptions;
-use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::{self, ClusterStatusResponse};
 
 use super::shared::Shared;
 use super::{cluster_time, notify, status};
-use crate::raft_runtime::View;
+use crate::raft_runtime::{View, status_of};
 
 /// Shortest pause between two looks.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -21,7 +19,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 20;
 /// Pause between two questions to the other controllers. Only they know their certificates and open files.
 const ASK_EVERY: Duration = Duration::from_secs(10);
-const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Judges while this controller leads, and waits while it does not. Ends when the controller stops.
 pub async fn judge_health(shared: Shared) {
@@ -84,13 +81,6 @@ fn judge(shared: &Shared, view: &View, answers: &BTreeMap<u64, ClusterStatusResp
 async fn ask_others(shared: &Shared) -> BTreeMap<u64, ClusterStatusResponse> {
     let view = shared.raft.view();
     let others = view.peers.iter().filter(|peer| peer.id != shared.id);
-    let asked = others.map(|peer| async { Some((peer.id.0, status_of(shared, &peer.address).await?)) });
+    let asked = others.map(|peer| async { Some((peer.id.0, status_of(&shared.host, &peer.address).await?)) });
     futures::future::join_all(asked).await.into_iter().flatten().collect()
-}
-
-/// The status as another controller sees it. `None` if it does not answer in time.
-pub(super) async fn status_of(shared: &Shared, address: &str) -> Option<ClusterStatusResponse> {
-    let mut admin = AdminClient::new(shared.host.network.channel(address, &ChannelOptions::default()).ok()?);
-    let asked = admin.cluster_status(v1::ClusterStatusRequest { stale: true });
-    Some(shared.host.clock.timeout(ANSWER_MAX, asked).await.ok()?.ok()?.into_inner())
 }

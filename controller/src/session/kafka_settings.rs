@@ -10,7 +10,7 @@ use plimsoll_proto::topic::{KafkaSettings, keeps_everything};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
 use super::answer;
-use crate::cluster::{ClusterState, Topic};
+use crate::cluster::Topic;
 
 /// Most Kafka settings of one topic.
 const SETTINGS_MAX: usize = 64;
@@ -18,10 +18,7 @@ const SETTINGS_MAX: usize = 64;
 const BYTES_MAX: usize = 72 << 10;
 
 /// Checks that a topic may get these settings.
-pub(super) fn check(state: &ClusterState, settings: &KafkaSettings) -> Result<(), ErrorDetail> {
-    if !settings.is_empty() {
-        state.feature_level().require(Feature::KafkaSettings).map_err(|refusal| *refusal)?;
-    }
+pub(super) fn check(settings: &KafkaSettings) -> Result<(), ErrorDetail> {
     let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
     // Kafka's protocol has no room for a longer text.
     let fits = settings.values().all(|value| i16::try_from(value.len()).is_ok());

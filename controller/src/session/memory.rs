@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, SpuId};
 use plimsoll_proto::numbers::doubled;
 use plimsoll_proto::v1;
@@ -48,9 +47,6 @@ impl MemoryWatch {
         now: Duration,
         fresh: Duration,
     ) -> Vec<v1::SetSpuMemory> {
-        if !state.feature_level().has(Feature::MemoryHandover) {
-            return Vec::new();
-        }
         self.follow_marks(state, now);
         let mut former_series = std::mem::take(&mut self.series);
         let mut due = Vec::new();
@@ -132,7 +128,6 @@ fn entry(spu: SpuId, report: MemoryReport, lasted: Duration) -> v1::SetSpuMemory
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::feature::FeatureLevel;
     use plimsoll_proto::v1::entry::Change;
 
     use super::*;
@@ -242,12 +237,5 @@ mod tests {
         world.watch = MemoryWatch::default();
         assert_eq!(world.beats(20, Some(false)), 0);
         assert_eq!(world.beats(1, Some(false)), 1);
-    }
-
-    #[test]
-    fn nothing_is_proposed_below_the_feature_level() {
-        let mut world = World::new();
-        world.cluster.set_level(FeatureLevel::from_wire(14));
-        assert_eq!(world.beats(100, Some(true)), 0);
     }
 }

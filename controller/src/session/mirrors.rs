@@ -1,20 +1,18 @@
 //! Requests of `plimsoll mirror`.
 
 use plimsoll_proto::access::{Resource, Scope};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::mirror::CLUSTER_BYTES_MAX;
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use prost::Message as _;
 
 use super::{Shared, answer, cluster_time};
-use crate::cluster::{ClusterState, mirrors};
+use crate::cluster::mirrors;
 
 /// A promotion of 10,000 topics fits.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// Checks the origin of a new topic.
-pub(super) fn check(state: &ClusterState, mirror: &v1::TopicMirror) -> Result<(), ErrorDetail> {
-    state.feature_level().require(Feature::Mirrors).map_err(|detail| *detail)?;
+pub(super) fn check(mirror: &v1::TopicMirror) -> Result<(), ErrorDetail> {
     if mirror.source_cluster.len() > CLUSTER_BYTES_MAX || mirror.source_topic_id.len() != 16 {
         return Err(answer::invalid("a source has a cluster id of at most 200 bytes, and a topic id of 16"));
     }
@@ -59,8 +57,6 @@ pub(super) async fn change(
     shared: &Shared,
     request: v1::ChangeMirrorsRequest,
 ) -> Result<v1::ChangeMirrorsResponse, ErrorDetail> {
-    let needed = if mirrors::adds_notes(&request) { Feature::MirrorNotes } else { Feature::Mirrors };
-    shared.current().await?.state.feature_level().require(needed).map_err(|detail| *detail)?;
     if request.encoded_len() > REQUEST_BYTES_MAX {
         return Err(answer::invalid("the request is larger than 256 KiB; choose fewer topics"));
     }

@@ -1,7 +1,6 @@
 //! Shows operators the plan of moves, and lets them pause it.
 
 use plimsoll_proto::access::Scope;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 
@@ -48,7 +47,6 @@ pub(super) async fn pause(
     shared: &Shared,
     request: v1::PauseMovesRequest,
 ) -> Result<v1::PauseMovesResponse, ErrorDetail> {
-    shared.current().await?.state.feature_level().require(Feature::SelfHealing).map_err(|detail| *detail)?;
     let proposed = shared.propose(Change::PauseMoves(request)).await?;
     let was_paused = match proposed.applied {
         Outcome::Changed(_) => !request.is_paused,

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use plimsoll_health::{Code, Judgement, Subject};
 use plimsoll_host::{Clock, PostError, Task};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::ControllerId;
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::numbers::millis;
@@ -163,10 +162,7 @@ async fn follow(shared: &Shared, term: u64, board: &SharedBoard, mut findings: O
             shared.judged.send_replace(Some(Arc::new(Judged { judgement, unconfirmed })));
         }
         let mut alerts = state.alerts().all();
-        // A leader of an earlier version would take these alerts for resolved.
-        if state.feature_level().has(Feature::FindingAlerts) {
-            alerts.extend(findings.alerts());
-        }
+        alerts.extend(findings.alerts());
         board.lock().look(now, alerts, |alert| state.alerts().ended_ms(alert));
         board.lock().tick(now, |alert| {
             if findings.holds_back(alert, judgement.as_deref()) {

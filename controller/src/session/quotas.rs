@@ -1,6 +1,5 @@
 //! Requests to list and change quotas.
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 
 use super::shared::Shared;
@@ -14,7 +13,6 @@ pub(super) async fn change(
     request: v1::ChangeQuotasRequest,
 ) -> Result<v1::ChangeQuotasResponse, ErrorDetail> {
     let state = &shared.current().await?.state;
-    state.feature_level().require(Feature::Quotas).map_err(|refusal| *refusal)?;
     let changed = state.quotas().changed(&request.changes)?;
     if request.dry_run || changed == **state.quotas() {
         return Ok(v1::ChangeQuotasResponse { version: state.version().0 });

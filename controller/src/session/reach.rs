@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use plimsoll_host::Task;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, SpuId};
 use tokio::sync::oneshot;
 
@@ -33,7 +32,7 @@ pub(super) struct Reaching {
 impl Reaching {
     /// Returns the leaderships that must move now.
     pub(super) fn tick(&mut self, shared: &Shared, now: Duration, state: &ClusterState) -> Vec<LeaderMove> {
-        if now < self.look_at || !state.feature_level().has(Feature::SelfHealing) {
+        if now < self.look_at {
             return Vec::new();
         }
         self.look_at = now + LOOK_EVERY;
@@ -66,7 +65,7 @@ impl Reaching {
 
     /// True if leaderships may return to this node.
     pub(super) fn may_lead(&self, state: &ClusterState, spu: SpuId) -> bool {
-        self.reach.is_reached(state, spu) || !state.feature_level().has(Feature::SelfHealing)
+        self.reach.is_reached(state, spu)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Checks that a cluster can take a back-up, and places its topics.
 
-use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::remote::MANIFEST_NAME_BYTES_MAX;
 use plimsoll_proto::v1::{self, ErrorDetail};
@@ -17,7 +17,6 @@ pub(super) async fn check(
     view: &View,
     start: &v1::RecoveryStart,
 ) -> Result<(), ErrorDetail> {
-    view.state.feature_level().require(Feature::SafeRecovery).map_err(|detail| *detail)?;
     let (state, takes_over) = (&view.state, start.claim.is_some());
     let is_read_only = object_store(state).is_some_and(|store| store.is_read_only);
     let level = FeatureLevel::from_wire(start.catalog.as_ref().map_or(0, |catalog| catalog.feature_level));

@@ -21,10 +21,6 @@ pub(super) async fn change(
     let view = shared.leading()?;
     request::cluster(&view.state, &asked.cluster_id)?;
     request::sender(&view.state, asked.spu_id, asked.incarnation)?;
-    view.state.feature_level().require(plimsoll_proto::feature::Feature::ObjectStore).map_err(|it| *it)?;
-    if asked.store.as_ref().is_some_and(|store| store.is_read_only) {
-        view.state.feature_level().require(plimsoll_proto::feature::Feature::Backup).map_err(|it| *it)?;
-    }
     let manifests = asked.changes.iter().filter_map(|change| Some(&change.next.as_ref()?.manifest));
     let names = asked.store.iter().flat_map(|store| [&store.url, &store.marker]);
     if names.map(String::len).max() > Some(NAME_BYTES_MAX) || asked.changes.len() > CHANGES_MAX {

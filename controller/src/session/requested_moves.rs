@@ -1,6 +1,5 @@
 //! Moves of replicas that operators request.
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
@@ -80,7 +79,6 @@ fn other_volume(
     wanted: &v1::ReplicaAssignment,
     to: &[u32],
 ) -> Result<NodeVolume, ErrorDetail> {
-    state.feature_level().require(Feature::SelfHealing).map_err(|detail| *detail)?;
     let (spu, volume) = (SpuId(wanted.spu_id), request::volume_id(&wanted.volume_id)?);
     let stays = state.partition(id).is_some_and(|partition| {
         partition

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::v1;
 
@@ -16,9 +15,6 @@ pub(super) fn next_note(
     heard: impl Fn(SpuId) -> Option<Heard>,
     since: Duration,
 ) -> Option<v1::NoteRunaway> {
-    if !state.feature_level().has(Feature::RunawayTopics) {
-        return None;
-    }
     let exists = |topic_id: &[u8]| TopicId::from_slice(topic_id).is_ok_and(|id| state.topic(id).is_some());
     let mut volumes = Vec::new();
     let mut silent = Vec::new();
@@ -34,13 +30,10 @@ pub(super) fn next_note(
         if !exists(&runaway.topic_id) || runaway_noted_by(state, &runaway.topic_id).is_some() {
             continue;
         }
-        let mut clients = v1::TopicClients::of(&runaway.topic_id, volumes.iter().map(|(_, facts)| facts));
+        let clients = v1::TopicClients::of(&runaway.topic_id, volumes.iter().map(|(_, facts)| facts));
         // A follower knows no clients. The next heartbeat of a leader names them.
         if clients.is_empty() && runaway.is_new {
             continue;
-        }
-        if !state.feature_level().has(Feature::FloodClients) {
-            clients.clear();
         }
         return Some(v1::NoteRunaway {
             topic_id: runaway.topic_id.clone(),

@@ -3,9 +3,8 @@
 use plimsoll_host::Permit;
 use plimsoll_proto::access::{Caller, Resource};
 use plimsoll_proto::copies::{DEFAULT_MAX, LEFT_TO_CLUSTER};
-use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::settings::table::FLUSH;
-use plimsoll_proto::settings::{flush, group, letters, minimum};
+use plimsoll_proto::settings::{flush, letters, minimum};
 use plimsoll_proto::topic::KafkaSettings;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, entry::Change};
 
@@ -29,16 +28,12 @@ fn check_resources(permit: &Permit, changes: &v1::SettingChanges) -> Result<(), 
 }
 
 /// Checks the permission that a setting of dead letters needs, and notes its author.
-fn sign(
-    permit: &Permit,
-    change: &mut v1::GroupSettingChange,
-    level: FeatureLevel,
-) -> Result<(), ErrorDetail> {
+fn sign(permit: &Permit, change: &mut v1::GroupSettingChange) -> Result<(), ErrorDetail> {
     let value = change.value.as_deref().unwrap_or_default();
-    if let Some((operation, resource)) = letters::needs(&change.name, value, level) {
+    if let Some((operation, resource)) = letters::needs(&change.name, value) {
         permit.check(operation, resource)?;
     }
-    if !level.has(Feature::LetterAuthors) || !letters::has_author(&change.name) {
+    if !letters::has_author(&change.name) {
         change.author = None;
     } else if !matches!(permit.caller, Caller::Server(_)) {
         change.author = v1::SettingAuthor::of(&permit.caller);
@@ -58,7 +53,7 @@ pub(super) async fn change(
         change.value = change.value.filter(|policy| *policy != FLUSH.default);
     }
     let state = &shared.current().await?.state;
-    changes.groups.iter_mut().try_for_each(|change| sign(permit, change, state.feature_level()))?;
+    changes.groups.iter_mut().try_for_each(|change| sign(permit, change))?;
     let changed = state.settings().changed(&changes).map_err(|error| answer::invalid(error.to_string()))?;
     let scope = permit.scope();
     let former = changes.groups.iter().map(|change| {
@@ -70,13 +65,6 @@ pub(super) async fn change(
     let unchanged = v1::ChangeSettingsResponse { version: state.version().0, former: former.collect() };
     if changed == **state.settings() {
         return Ok(unchanged);
-    }
-    state.feature_level().require(Feature::ClusterSettings).map_err(|refusal| *refusal)?;
-    if changes.groups.iter().any(|it| it.value.is_some() && group::is_for_queues(&it.name)) {
-        state.feature_level().require(Feature::Queues).map_err(|refusal| *refusal)?;
-    }
-    if changed.group_defaults != state.settings().group_defaults {
-        state.feature_level().require(Feature::GroupDefaults).map_err(|refusal| *refusal)?;
     }
     super::remote::allow(shared, &changed.defaults().to_config()).await?;
     if request.dry_run {
@@ -96,24 +84,22 @@ pub(super) struct NewSettings {
 impl NewSettings {
     /// Adds the defaults of the cluster to the settings that a user gave. The settings of a mirrored topic are those of its source.
     pub(super) fn inherit(&mut self, state: &ClusterState, is_mirrored: bool) {
-        if state.feature_level().has(Feature::KafkaSettings) && FLUSH.is_given(&self.config) {
+        if FLUSH.is_given(&self.config) {
             flush::note(&mut self.kafka, self.config.flush());
         }
-        if state.feature_level().has(Feature::ClusterSettings) {
-            minimum::note(&mut self.kafka, self.config.min_in_sync);
-            let mut defaults = state.settings().defaults();
-            if !is_mirrored {
-                defaults.limit_future_times();
-            }
-            let mut inherited = defaults.fill(&mut self.config);
-            if self.config.replicas == 0 {
-                inherited.values.insert(LEFT_TO_CLUSTER.to_owned(), DEFAULT_MAX.into());
-            }
-            if self.config.min_in_sync == 0 {
-                let replicas = super::copies::or_default(state, self.config.replicas);
-                self.config.min_in_sync = minimum::acting(minimum::chosen(&self.kafka, &inherited), replicas);
-            }
-            self.inherited = Some(inherited);
+        minimum::note(&mut self.kafka, self.config.min_in_sync);
+        let mut defaults = state.settings().defaults();
+        if !is_mirrored {
+            defaults.limit_future_times();
         }
+        let mut inherited = defaults.fill(&mut self.config);
+        if self.config.replicas == 0 {
+            inherited.values.insert(LEFT_TO_CLUSTER.to_owned(), DEFAULT_MAX.into());
+        }
+        if self.config.min_in_sync == 0 {
+            let replicas = super::copies::or_default(state, self.config.replicas);
+            self.config.min_in_sync = minimum::acting(minimum::chosen(&self.kafka, &inherited), replicas);
+        }
+        self.inherited = Some(inherited);
     }
 }

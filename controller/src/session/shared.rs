@@ -7,7 +7,7 @@ use std::time::Duration;
 use plimsoll_health::Judgement;
 use plimsoll_host::config::Secret;
 use plimsoll_host::{Gate, Host};
-use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ControllerId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use tokio::sync::{mpsc, watch};
@@ -88,7 +88,7 @@ impl Default for SessionSettings {
                 moves_max: 4,
                 relief_after: Duration::from_secs(60),
                 rebuild_after: Duration::from_secs(900),
-                balances: None,
+                balances: true,
                 bytes_per_second: 50 << 20,
             },
             offsets_topic_early: true,
@@ -308,8 +308,7 @@ impl Shared {
             Change::RaiseFeatureLevel(raise) => FeatureLevel::from_wire(raise.level),
             _ => view.state.feature_level(),
         };
-        let requester = self.requester.as_ref().filter(|_| level.has(Feature::Actors));
-        let origin = requester.map(|requester| Box::new(requester.origin(&change)));
+        let origin = self.requester.as_ref().map(|requester| Box::new(requester.origin(&change)));
         let audience = self.requester.as_ref().and(Audience::of(&change));
         let mut entry =
             v1::Entry { rules: rules_of(level), origin, change: Some(change), ..Default::default() };

@@ -1,6 +1,5 @@
 //! Records the logs that their leaders report as shortened. Pure.
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1;
 
@@ -12,9 +11,6 @@ pub(super) fn next_note(
     state: &ClusterState,
     heard: impl Fn(SpuId) -> Option<Heard>,
 ) -> Option<v1::NoteShortened> {
-    if !state.feature_level().has(Feature::SafeRecovery) {
-        return None;
-    }
     let volumes = state.spus().keys().filter_map(|spu| heard(*spu)).flat_map(|heard| heard.volumes);
     let news = volumes.flat_map(|facts| facts.shortened).filter(|report| is_shortened_anew(state, report));
     let logs: Vec<_> = news.take(v1::VolumeFacts::SHORTENED_MAX).collect();

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use plimsoll_proto::access::Scope;
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::{SpuId, TopicId, TopicName, VolumeId};
 use plimsoll_proto::numbers::saturate;
@@ -41,6 +40,8 @@ pub(super) async fn create(
     }
     // Refuse an invalid configuration before waiting for nodes.
     with_defaults(wanted, 3).map_err(|error| answer::invalid(error.to_string()))?;
+    request.mirror.iter().try_for_each(|mirror| super::mirrors::check(mirror))?;
+    kafka_settings::check(&request.kafka_settings)?;
     shared.room_to_grow()?;
     let topic_id = TopicId(shared.host.random.id16());
     let deadline = shared.host.clock.now().saturating_add(shared.settings.placement_wait);
@@ -48,7 +49,6 @@ pub(super) async fn create(
         let view = shared.current().await?;
         let mut new = NewSettings { config: wanted, kafka: request.kafka_settings.clone(), inherited: None };
         if !internal {
-            check_level(&view.state, &request)?;
             new.inherit(&view.state, request.mirror.is_some());
             super::remote::allow(shared, &new.config).await?;
         }
@@ -98,15 +98,6 @@ pub(super) async fn create(
     }
 }
 
-/// Checks that the feature level of the cluster allows a user's new topic.
-fn check_level(state: &ClusterState, request: &v1::CreateTopicRequest) -> Result<(), ErrorDetail> {
-    let level = state.feature_level();
-    level.allow_topic_name(&request.name).map_err(|detail| *detail)?;
-    level.allow_config(&request.config.unwrap_or_default()).map_err(|detail| *detail)?;
-    request.mirror.iter().try_for_each(|mirror| super::mirrors::check(state, mirror))?;
-    kafka_settings::check(state, &request.kafka_settings)
-}
-
 type Plan = (v1::TopicConfig, Vec<v1::PartitionPlacement>);
 
 /// Plans the topic from the present state; `None` while nodes that should take part are still joining.
@@ -131,8 +122,7 @@ fn plan(
     if !late && copies::awaits_reports(state, &facts, wanted.replicas) {
         return Ok(None);
     }
-    // Only a feature level without waiting replicas makes these numbers differ. Without the internal topic no group could
-    // work, so it begins with fewer copies there, and health reports that.
+    // Without the internal topic no group could work, so it begins with the copies that it can get.
     let nodes = if internal { placement::assignable(state, &facts) } else { state.members() };
     let config = with_defaults(wanted, nodes).map_err(|error| answer::invalid(error.to_string()))?;
     Ok(Some((config, place(shared, state, &config, config.partitions, chosen)?)))
@@ -149,9 +139,8 @@ pub(super) fn place(
     let (layout, replicas) = (shared.layout(state), config.replicas);
     if chosen.is_empty() {
         let placed = placement::assign(layout, config, partitions);
-        return placed.map_err(|error| copies::no_placement(shared, state, &error));
+        return placed.map_err(|error| copies::no_placement(shared, &error));
     }
-    state.feature_level().require(Feature::ChosenNodes).map_err(|detail| *detail)?;
     let is_whole = |nodes: &v1::PartitionNodes| {
         let different: BTreeSet<_> = nodes.spu_ids.iter().collect();
         different.len() == nodes.spu_ids.len() && u32::try_from(different.len()) == Ok(replicas)
@@ -160,7 +149,7 @@ pub(super) fn place(
         let why = format!("name {replicas} different storage nodes for each of {partitions} new partitions");
         return Err(answer::invalid(why));
     }
-    placement::assign_to(layout, config, chosen).map_err(|error| copies::no_placement(shared, state, &error))
+    placement::assign_to(layout, config, chosen).map_err(|error| copies::no_placement(shared, &error))
 }
 
 /// True if more volumes may become available soon. That is so if nodes are joining, if fewer nodes than

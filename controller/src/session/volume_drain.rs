@@ -1,6 +1,5 @@
 //! Requests to drain one volume, or to end its drain.
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
@@ -16,7 +15,6 @@ pub(super) async fn set(
     request: v1::DrainVolumeRequest,
 ) -> Result<v1::DrainVolumeResponse, ErrorDetail> {
     let view = shared.current().await?;
-    view.state.feature_level().require(Feature::DiskDrain).map_err(|detail| *detail)?;
     let spu = SpuId(request.spu_id);
     let volume = request::volume_id(&request.volume_id)?;
     let Some(was_drained) = view.state.spus().volume(spu, volume).map(|volume| volume.is_drained) else {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1;
 
@@ -16,9 +15,6 @@ pub(super) fn next(
     heard: impl Fn(SpuId) -> Option<Heard>,
     since: Duration,
 ) -> Option<v1::RemoveVolume> {
-    if !state.feature_level().has(Feature::DiskDrain) {
-        return None;
-    }
     state.spus().iter().find_map(|(spu_id, spu)| {
         let mut undeclared = spu.volumes.iter().filter(|(_, volume)| volume.is_undeclared());
         undeclared.find_map(|(volume_id, _)| {
@@ -36,7 +32,6 @@ pub(super) fn next(
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::feature::FeatureLevel;
     use plimsoll_proto::ids::Incarnation;
     use plimsoll_proto::v1::entry::Change;
 
@@ -75,9 +70,6 @@ mod tests {
         ] {
             assert_eq!(found(&cluster, heard), None, "{why}");
         }
-        let mut older = cluster.clone();
-        older.set_level(FeatureLevel::from_wire(14));
-        assert_eq!(found(&older, Some(without.clone())), None);
 
         let removal = found(&cluster, Some(without.clone())).expect("it may go");
         cluster.done(Change::RemoveVolume(removal));

@@ -112,10 +112,8 @@ fn refused_change<'a>(
     if kind != configs::GROUP {
         return None;
     }
-    let level = check.view.image.feature_level;
-    let mut needs = values.filter_map(|(setting, value)| letters::needs(setting, value, level));
-    let (_, resource) = needs.find(|(operation, resource)| !check.client.may(*operation, *resource))?;
-    Some(if resource == Resource::Cluster { CLUSTER } else { TOPIC })
+    let mut needs = values.filter_map(|(setting, value)| letters::needs(setting, value));
+    needs.any(|(operation, resource)| !check.client.may(operation, resource)).then_some(TOPIC)
 }
 
 fn code_of(kind: i8) -> i16 {

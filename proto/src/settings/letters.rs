@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::group::{LETTER_COPIES, LETTER_TOPIC};
 use crate::access::{Access, Caller, Identity, Resource};
-use crate::feature::{Feature, FeatureLevel};
 use crate::v1::{ClusterSettings, Operation, SettingAuthor};
 
 /// Stands for a topic for letters that the caller may not see. No topic can have this name.
@@ -19,16 +18,10 @@ pub fn has_author(setting: &str) -> bool {
 }
 
 /// The permission that a new value needs, beside the one for the settings of its group.
-pub fn needs<'a>(setting: &str, value: &'a str, level: FeatureLevel) -> Option<(Operation, Resource<'a>)> {
+pub fn needs<'a>(setting: &str, value: &'a str) -> Option<(Operation, Resource<'a>)> {
     let value = value.trim();
-    if !has_author(setting) || value.is_empty() {
-        return None;
-    }
-    // Without a stored author, no leader checks the source.
-    if !level.has(Feature::LetterAuthors) {
-        return Some((Operation::Admin, Resource::Cluster));
-    }
-    (setting == LETTER_TOPIC.name).then_some((Operation::Produce, Resource::Topic(value)))
+    (setting == LETTER_TOPIC.name && !value.is_empty())
+        .then_some((Operation::Produce, Resource::Topic(value)))
 }
 
 /// The value of a setting of a group, for a caller who `sees` only some topics.
@@ -70,14 +63,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_for_letters_needs_a_writer_and_below_its_level_an_administrator() {
-        let newest = FeatureLevel::NEWEST;
-        let earlier = Feature::Queues.level();
-        let admin = Some((Operation::Admin, Resource::Cluster));
-        assert_eq!(needs(LETTER_TOPIC.name, "t", newest), Some((Operation::Produce, Resource::Topic("t"))));
-        assert_eq!(needs(LETTER_TOPIC.name, "t", earlier), admin);
-        assert_eq!(needs(LETTER_COPIES.name, "true", earlier), admin);
-        assert_eq!(needs(LETTER_TOPIC.name, "", earlier), None);
-        assert_eq!(needs("share.delivery.count.limit", "3", earlier), None);
+    fn a_topic_for_letters_needs_a_writer() {
+        assert_eq!(needs(LETTER_TOPIC.name, "t"), Some((Operation::Produce, Resource::Topic("t"))));
+        assert_eq!(needs(LETTER_COPIES.name, "true"), None);
+        assert_eq!(needs(LETTER_TOPIC.name, " "), None);
+        assert_eq!(needs("share.delivery.count.limit", "3"), None);
     }
 }

@@ -1,8 +1,9 @@
-//! Asks the controllers about a node that starts with an empty data directory.
+//! Asks the controllers about a node that starts with an empty data directory, or with those of an earlier version.
 
 use std::time::Duration;
 
 use plimsoll_host::retry::Backoff;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, SpuId};
 use plimsoll_proto::parts::Updates;
 use plimsoll_proto::v1;
@@ -11,19 +12,21 @@ use plimsoll_proto::v1::metadata_client::MetadataClient;
 use super::controllers::{Controllers, describe};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
-const KIND: &str = "this controller does not say which volumes the node had, so the node does not use its empty data directory yet";
+const KIND: &str = "this controller does not answer, so the node does not yet use a data directory that is empty or of an earlier version";
 
 /// Answer of the controllers to [`discover`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Discovered {
     /// Their cluster.
     pub cluster_id: ClusterId,
+    /// The feature level of that cluster.
+    pub feature_level: FeatureLevel,
     /// The volumes that the node had; none for a new one.
     pub volumes: Vec<v1::VolumeInfo>,
 }
 
-/// Waits until a controller says which cluster it belongs to and which volumes `spu` had. Only a node with an
-/// empty data directory needs this. `cluster` is the cluster that the node's other directories name.
+/// Waits until a controller says which cluster it belongs to and which volumes `spu` had. `cluster` is
+/// the cluster that the node's other directories name.
 ///
 /// Logs which controllers do not answer and why; a log budget limits how often. Cancel safe.
 pub async fn discover(controllers: &Controllers, cluster: Option<ClusterId>, spu: SpuId) -> Discovered {
@@ -92,5 +95,8 @@ async fn ask(
     }
     let node = update.spus.into_iter().find(|info| info.spu_id == spu.0);
     let volumes = node.map(|info| info.volumes).unwrap_or_default();
-    Ok((update.controller_leader_address, Discovered { cluster_id, volumes }))
+    Ok((
+        update.controller_leader_address,
+        Discovered { cluster_id, feature_level: FeatureLevel::from_wire(update.feature_level), volumes },
+    ))
 }

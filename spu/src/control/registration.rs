@@ -115,7 +115,7 @@ async fn register(
         kafka_listeners: settings.kafka_listeners.clone(),
         volumes: node.volume_facts(),
         replicas: node.control().replica_reports(),
-        protocol_min: FeatureLevel::FIRST.to_wire(),
+        protocol_min: FeatureLevel::OLDEST.to_wire(),
         protocol_max: FeatureLevel::NEWEST.to_wire(),
         join_token: settings.join_token.as_ref().map_or_else(String::new, |token| token.expose().to_owned()),
         former_incarnation: former.0,

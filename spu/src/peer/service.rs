@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::TryStreamExt as _;
 use plimsoll_host::net::framed::Messages;
 use plimsoll_host::{ChannelOptions, Host, Probe, Task, TaskGroup};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::peer_client::PeerClient;
@@ -113,8 +114,12 @@ impl Peer for PeerService {
         // A node of another cluster can't tell whether a node of this cluster is reachable.
         self.node.check_cluster(&request.cluster_id)?;
         let (spu, incarnation) = self.node.identity();
-        let mut response =
-            v1::PingResponse { spu_id: spu.0, incarnation: incarnation.0, ..v1::PingResponse::default() };
+        let mut response = v1::PingResponse {
+            spu_id: spu.0,
+            incarnation: incarnation.0,
+            feature_level_min: FeatureLevel::OLDEST.to_wire(),
+            ..v1::PingResponse::default()
+        };
         let known = self.node.control().await_version(request.metadata_version);
         if self.host.clock.timeout(METADATA_WAIT_MAX, known).await.is_ok() {
             response.metadata_version = request.metadata_version;

@@ -6,7 +6,9 @@ use std::time::Duration;
 use plimsoll_host::Host;
 use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 use plimsoll_storage::fs::{Disk, DiskError, OpenMode, SharedDisk};
-use plimsoll_storage::volume::{LOCK_FILE, OpenError, VolumeIdentity, begun_volume, read_identity};
+use plimsoll_storage::volume::{
+    LOCK_FILE, OpenError, VolumeIdentity, begun_volume, is_migrated, read_identity,
+};
 use tokio::sync::oneshot;
 
 use super::error::StartError;
@@ -19,6 +21,8 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Found {
     /// Cluster that the directories name; `None` if all of them are empty.
     pub(super) cluster: Option<ClusterId>,
+    /// True if a directory is at a feature level that this release runs at.
+    pub(super) is_migrated: bool,
     /// Volumes that were found.
     pub(super) volumes: BTreeSet<VolumeId>,
     /// Indexes of directories without an identity, each with the volume that a former run began there.
@@ -38,7 +42,7 @@ pub(super) struct Found {
 pub(super) async fn look(host: &Host, spu_id: SpuId, disks: &[SharedDisk]) -> Result<Found, StartError> {
     let read = |disk: &dyn Disk| {
         let found = read_identity(disk)?;
-        Ok::<_, OpenError>((found, begun_volume(disk)?.map(|begun| begun.volume_id)))
+        Ok::<_, OpenError>((found, begun_volume(disk)?.map(|begun| begun.volume_id), is_migrated(disk)?))
     };
     let answers = ask_each(host, disks, "identity", read).await;
     let mut all = Found { unreadable: (0..disks.len()).collect(), ..Found::default() };
@@ -53,7 +57,7 @@ pub(super) async fn look(host: &Host, spu_id: SpuId, disks: &[SharedDisk]) -> Re
         ));
     }
     for (at, read) in answers {
-        let (found, begun) = match read {
+        let (found, begun, is_migrated) = match read {
             Ok(read) => read,
             Err(newer @ OpenError::NewerLevel { .. }) => return Err(newer.into()),
             Err(_) => continue,
@@ -73,6 +77,7 @@ pub(super) async fn look(host: &Host, spu_id: SpuId, disks: &[SharedDisk]) -> Re
             return Err(foreign.into());
         }
         all.cluster = Some(cluster_id);
+        all.is_migrated |= is_migrated;
         all.volumes.insert(volume_id);
     }
     Ok(all)

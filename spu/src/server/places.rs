@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_host::{Host, Task};
+use plimsoll_proto::feature::{FeatureLevel, OlderServer};
 use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 use plimsoll_proto::v1;
 use plimsoll_storage::fs::real::RealDisk;
@@ -43,18 +44,28 @@ pub(super) struct Places {
 }
 
 impl Places {
-    /// Asks the controllers about empty directories. Waits without limit only if no directory names the
-    /// cluster. Cancel safe.
+    /// Asks the controllers about empty directories. Waits without limit if no directory shows that the cluster is at a
+    /// level that this release runs at: opening a directory raises its level. Cancel safe.
     pub(super) async fn ask(
         host: &Host,
         controllers: &Controllers,
         spu: SpuId,
         disks: &[SharedDisk],
         found: &Found,
-    ) -> Self {
-        let (cluster_id, told) = match found.cluster {
+    ) -> Result<Self, OlderServer> {
+        let (cluster_id, told) = match found.cluster.filter(|_| found.is_migrated) {
             None => {
-                let told = discover(controllers, None, spu).await;
+                let told = discover(controllers, found.cluster, spu).await;
+                // A controller of this release does not answer before it has raised the level.
+                if told.feature_level < FeatureLevel::OLDEST {
+                    return Err(OlderServer { server: "the leading controller".to_owned() });
+                }
+                if found.cluster.is_some() {
+                    tracing::info!(
+                        "the node raises its data directories to feature level {}",
+                        told.feature_level
+                    );
+                }
                 (told.cluster_id, Some(told))
             }
             Some(known) if found.empty.is_empty() => (known, None),
@@ -83,7 +94,7 @@ impl Places {
                 }
             }
         }
-        places
+        Ok(places)
     }
 
     /// Logs once which directories are not used, and the remedy.

@@ -62,7 +62,7 @@ impl Spu {
     ///
     /// The start needs a controller only for an empty data directory: its volume may be on a disk that is not
     /// mounted. The node does not use that directory until a controller answers. If no other directory names
-    /// the cluster, the whole node waits. Cancel safe until the volumes are opened.
+    /// the cluster, the whole node waits. It also waits if its directories need the migration. Cancel safe until the volumes are opened.
     ///
     /// # Errors
     /// [`StartError`]; then nothing runs, and nothing was changed.
@@ -110,6 +110,7 @@ impl Spu {
         let remembered = Remembered::read(&host, &disks, configured).await;
         controllers.are(remembered.addresses());
         let places = Box::pin(Places::ask(&host, &controllers, spu_id, &disks, &found)).await;
+        let places = places.map_err(|older| StartError::Configuration(older.to_string()))?;
         let cluster_id = places.cluster_id;
 
         let node_settings = NodeSettings {

@@ -34,6 +34,7 @@ pub(crate) struct FakeController {
 
 struct State {
     version: u64,
+    feature_level: u32,
     leads: bool,
     volumes: Vec<v1::VolumeInfo>,
     address: String,
@@ -50,6 +51,7 @@ impl FakeController {
         let address = listener.local_addr().expect("bound").to_string();
         let state = State {
             version: 1,
+            feature_level: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
             leads: true,
             volumes: Vec::new(),
             address: String::new(),
@@ -78,6 +80,11 @@ impl FakeController {
         let mut state = self.state.lock().expect("no panic inside");
         let incarnation = state.incarnation;
         state.stale.push(incarnation);
+    }
+
+    /// Acts as a controller that serves a cluster at this level.
+    pub(crate) fn serve_level(&self, level: u32) {
+        self.change(|state| state.feature_level = level);
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
@@ -131,6 +138,7 @@ impl FakeController {
             cluster_id: CLUSTER.to_bytes(),
             version: state.version,
             full: true,
+            feature_level: state.feature_level,
             controller_leader: 1,
             controller_leader_address: state.own_address.clone(),
             spus: if registered { vec![spu] } else { Vec::new() },

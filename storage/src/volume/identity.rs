@@ -5,9 +5,8 @@
 //! cache is not reported yet, 32 more while no cluster has accepted the directory), id of the mounted
 //! filesystem 8 (see [`MountIdentity`]), boot id as text. All integers are big-endian.
 //!
-//! From feature level 2 on, the byte 255 and the level (4) follow. That byte is no text, so builds that know no levels refuse
-//! the directory before they change it. The rest of the payload lists the topics that the node refuses here: topic id 16, size 8.
-//! Earlier builds ignore and drop that list.
+//! The byte 255 and the feature level (4) follow, except in files of version 0.1. That byte is no text, so version 0.1 refuses
+//! the directory before it changes it. The rest of the payload lists the topics that the node refuses here: topic id 16, size 8.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,6 +53,15 @@ pub struct VolumeIdentity {
 /// [`OpenError::BadIdentity`] for a directory with partitions but no readable identity; `NewerLevel`; `Disk`.
 pub fn read_identity(disk: &dyn Disk) -> Result<Option<VolumeIdentity>, OpenError> {
     Ok(IdentityFile::open(disk)?.1.map(|state| state.identity))
+}
+
+/// True if the directory holds a volume at a feature level that this release runs at. Opening an older one raises its
+/// level, after which its own version refuses it.
+///
+/// # Errors
+/// As [`read_identity`].
+pub fn is_migrated(disk: &dyn Disk) -> Result<bool, OpenError> {
+    Ok(IdentityFile::open(disk)?.1.is_some_and(|state| state.feature_level >= FeatureLevel::OLDEST))
 }
 
 /// Returns the volume that an earlier run began to create in a directory that [`read_identity`] regards as
@@ -114,13 +122,11 @@ impl RunState {
         out.put_u64(self.mount.mount_id);
         let boot = self.mount.boot_id.as_bytes();
         out.put_slice(&boot[..boot.len().min(BOOT_ID_BYTES_MAX)]);
-        if self.feature_level > FeatureLevel::FIRST {
-            out.put_u8(LEVEL_FOLLOWS);
-            out.put_u32(self.feature_level.to_wire());
-            for (topic, bytes) in self.stopped.iter().take(STOPPED_MAX) {
-                out.put_slice(&topic.0);
-                out.put_u64(*bytes);
-            }
+        out.put_u8(LEVEL_FOLLOWS);
+        out.put_u32(self.feature_level.to_wire());
+        for (topic, bytes) in self.stopped.iter().take(STOPPED_MAX) {
+            out.put_slice(&topic.0);
+            out.put_u64(*bytes);
         }
         out
     }
@@ -348,16 +354,24 @@ mod tests {
     const BOOT_ID_AT: usize = 45;
 
     #[test]
-    fn a_raised_level_survives_a_restart_and_keeps_builds_without_levels_out() {
+    fn a_directory_of_the_first_level_is_raised_when_it_opens_on_a_full_disk() {
         let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 20));
         let (mut volume, _) = opened(&disk);
-        volume.cx.run.state.taken = true;
+        let run = &mut volume.cx.run;
+        let without_level = RunState { taken: true, ..run.state.clone() }.encode();
+        run.file.slots.write(&disk, &without_level[..without_level.len() - 5]).expect("written");
+        drop(volume);
         assert!(std::str::from_utf8(&payload(&disk)[BOOT_ID_AT..]).is_ok());
+        assert!(!is_migrated(&disk).expect("readable"));
+
+        disk.take_all_bytes();
+        let (mut volume, _) = opened(&disk);
+        assert!(is_migrated(&disk).expect("readable"));
+        assert!(std::str::from_utf8(&payload(&disk)[BOOT_ID_AT..]).is_err());
         volume.raise_feature_level(FeatureLevel::NEWEST).expect("written");
-        volume.raise_feature_level(FeatureLevel::FIRST).expect("ignored");
+        volume.raise_feature_level(FeatureLevel::OLDEST).expect("ignored");
         drop(volume);
         assert_eq!(opened(&disk).0.feature_level(), FeatureLevel::NEWEST);
-        assert!(std::str::from_utf8(&payload(&disk)[BOOT_ID_AT..]).is_err());
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub use api::repairs::{LogRepairs, VolumeScrub};
 pub use api::runs::RunNotes;
 pub use api::uploads::UploadView;
 pub use driver::{Driver, JobOrder};
-pub use identity::{VolumeIdentity, begun_volume, change_cluster, read_identity};
+pub use identity::{VolumeIdentity, begun_volume, change_cluster, is_migrated, read_identity};
 pub use jobs::{Finished, Job, JobDone, JobKind, Progress};
 pub use logs::changes::LogChange;
 pub use logs::page_cache::Backlog;

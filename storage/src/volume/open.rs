@@ -267,7 +267,8 @@ fn new_run(
         || unread.is_distrusted();
     // With the old boot id, the next start still knows that the page cache of the unread logs was lost.
     let mount = if unread.lost_page_cache() { before.mount.clone() } else { disk.mount_identity() };
-    RunState { clean: false, failed, loss_untold: report.loss_untold, mount, ..before }
+    let feature_level = before.feature_level.max(FeatureLevel::OLDEST);
+    RunState { clean: false, failed, loss_untold: report.loss_untold, mount, feature_level, ..before }
 }
 
 /// Reads the identity of the directory and checks it against the settings. A fresh directory gets its
@@ -322,7 +323,7 @@ fn make(
     taken: bool,
 ) -> Result<RunState, DiskError> {
     let mount = disk.mount_identity();
-    let feature_level = FeatureLevel::FIRST;
+    let feature_level = FeatureLevel::OLDEST;
     let stopped = Default::default();
     let state = RunState {
         identity,

@@ -87,6 +87,10 @@ impl FakeNodes {
         let nodes = (1..).zip(self.incarnations.iter().copied());
         let streams = nodes.map(|(spu_id, incarnation)| {
             let beat = v1::HeartbeatRequest {
+                process: Some(v1::ProcessFacts {
+                    feature_level_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
+                    ..Default::default()
+                }),
                 cluster_id: self.cluster_id.clone(),
                 spu_id,
                 incarnation,

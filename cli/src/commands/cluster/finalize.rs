@@ -6,10 +6,9 @@ use plimsoll_host::Host;
 use plimsoll_proto::feature::{FeatureLevel, RAISE_COMMAND};
 use serde::Serialize;
 
-use super::status_of;
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
-use crate::exit::{Code, Failure, Outcome};
+use crate::exit::Outcome;
 
 #[derive(Debug, Args)]
 pub(crate) struct FinalizeArgs {
@@ -29,12 +28,6 @@ struct Raised {
 
 pub(crate) async fn run(args: FinalizeArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
-    let status = status_of(&client).await?;
-    if status.feature_level_max == 0 {
-        let why =
-            format!("controller {} knows no feature levels; upgrade every server first", status.answered_by);
-        return Err(Failure::new(Code::Failed, why));
-    }
     let answer = client.admin().raise_feature_level(args.change.dry_run).await?;
     let (before, level) = (FeatureLevel::from_wire(answer.before), FeatureLevel::from_wire(answer.level));
     let features: Vec<String> = before.gains(level).map(|feature| feature.to_string()).collect();

@@ -65,7 +65,7 @@ pub(crate) struct ControllerFile {
     pub(super) relief_after: Span,
     pub(super) rebuild_after: Span,
     pub(super) move_bytes_per_second: ByteSize,
-    pub(super) balance_replicas: Option<bool>,
+    pub(super) balance_replicas: bool,
     pub(super) no_rebalance: bool,
     pub(super) suspect_after: Span,
     pub(super) confirm: Span,
@@ -121,7 +121,7 @@ const KEYS: &[Key] = &[
         "",
         "Lets a controller with an empty data directory join a cluster by `controller add`; ignored later",
     ),
-    key("feature_level", Kind::Number, "1", "Feature level of a new cluster; ignored later"),
+    key("feature_level", Kind::Number, "15", "Feature level of a new cluster, 15 or 16; ignored later"),
     key(
         "first_admin",
         Kind::Text,
@@ -199,8 +199,7 @@ const KEYS: &[Key] = &[
         Kind::Switch,
         "",
         "Moves replicas, one at a time, to volumes that are used less, such as those of a new node; false in the file turns that off",
-    )
-    .absent("true"),
+    ),
     key(
         "no_rebalance",
         Kind::Switch,
@@ -504,7 +503,7 @@ impl ControllerFile {
         session.moves.relief_after = self.relief_after.0;
         session.moves.rebuild_after = self.rebuild_after.0;
         session.moves.bytes_per_second = self.move_bytes_per_second.0;
-        session.moves.balances = if self.no_rebalance { Some(false) } else { self.balance_replicas };
+        session.moves.balances = !self.no_rebalance && self.balance_replicas;
         session.returns_leaders = !self.no_rebalance;
         let liveness = &mut session.liveness;
         liveness.suspect_after = self.suspect_after.0;
@@ -557,7 +556,7 @@ pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     endpoint.controller(Some(&controller));
     let ended = tokio::select! {
         () = signals.stop_asked() => Ok(()),
-        () = controller.raft().outdated() => Err(ControllerError::from(StartError::Outdated).into()),
+        conflict = controller.raft().level_conflict() => Err(ControllerError::from(StartError::Level(conflict)).into()),
     };
     controller.stop(HAND_OVER_MAX).await;
     tracing::info!("stopped");

@@ -1,10 +1,9 @@
 //! Topics get all their replicas whatever is full or down, and can get more.
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::{self, DiskLevel, SpuDuty, SpuState, VolumeState, entry::Change};
 
-use crate::cluster::testing::{Cluster, TOPIC, topic, volume};
+use crate::cluster::testing::{Cluster, TOPIC, volume};
 use crate::cluster::{ClusterState, Mismatch, Partition, with_defaults};
 use crate::placement::testing::layout;
 use crate::placement::{self, Facts, NoPlacement};
@@ -114,10 +113,6 @@ fn a_waiting_replica_leads_only_after_it_has_caught_up() {
     let (mut cluster, facts) = cluster("rfd");
     create(&mut cluster, &facts).unwrap();
     assert_eq!(cluster.refused(Change::SetInSync(cluster.in_sync(&[1, 3]))), Mismatch::IneligibleMember);
-    // From the level of transactions on, the leader decides if a full replica joins a set that is too small.
-    let mut earlier = cluster.state.clone();
-    earlier.feature_level = plimsoll_proto::feature::Feature::Compaction.level();
-    assert_eq!(earlier.with_in_sync(&cluster.in_sync(&[1, 2])).err(), Some(Mismatch::IneligibleMember));
     cluster.offline(1);
     cluster.empty(2);
     cluster.register_as(3, 2, &[]);
@@ -149,18 +144,6 @@ fn added_partitions_get_all_replicas() {
     for partition in &cluster.state.topic(TOPIC).unwrap().partitions[1..] {
         assert_eq!((nodes(partition), partition.in_sync.len()), (vec![3, 1, 2], 1));
     }
-}
-
-#[test]
-fn the_first_level_keeps_the_rules_of_older_controllers() {
-    let (mut cluster, facts) = cluster("rtf");
-    cluster.state.feature_level = FeatureLevel::FIRST;
-    assert_eq!(create(&mut cluster, &facts).unwrap_err().available, 2, "refused, not made with fewer");
-    assert_eq!(cluster.refused(topic("t", TOPIC, &[&[1, 2, 3]], 2)), Mismatch::PlacementChanged);
-    cluster.create_topic("t", TOPIC, &[&[1]], 1);
-    assert_eq!(cluster.refused(raise(&cluster, &facts, 2)), Mismatch::UnknownRules);
-    move_to(&mut cluster, &[1, 2]);
-    assert_eq!(stored(&cluster), 1);
 }
 
 #[test]

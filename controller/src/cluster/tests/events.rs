@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::{self, entry::Change};
 
 use crate::cluster::event_log::{EventLog, PROTECTED_CHANGES};
@@ -29,20 +28,17 @@ fn dropped(state: &ClusterState) -> [Option<u64>; 2] {
 }
 
 #[test]
-fn routine_events_push_out_a_change_only_below_the_level() {
-    for (level, changes_left) in [(14, 0), (15, 1)] {
-        let mut cluster = Cluster::of(0);
-        cluster.set_level(FeatureLevel::from_wire(level));
-        note(&mut cluster, CHANGE, 1);
-        let change = cluster.index;
-        note(&mut cluster, ROUTINE, EVENTS_MAX - 1);
-        assert_eq!(dropped(&cluster.state), [None, None]);
+fn routine_events_push_out_no_change() {
+    let mut cluster = Cluster::of(0);
+    note(&mut cluster, CHANGE, 1);
+    let change = cluster.index;
+    note(&mut cluster, ROUTINE, EVENTS_MAX - 1);
+    assert_eq!(dropped(&cluster.state), [None, None]);
 
-        note(&mut cluster, ROUTINE, 5);
-        assert_eq!(count(&cluster.state, CHANGE), changes_left, "level {level}");
-        assert_eq!(count(&cluster.state, ROUTINE), EVENTS_MAX - changes_left);
-        assert_eq!(dropped(&cluster.state), [Some(change + 1), (changes_left == 0).then_some(change)]);
-    }
+    note(&mut cluster, ROUTINE, 5);
+    assert_eq!(count(&cluster.state, CHANGE), 1);
+    assert_eq!(count(&cluster.state, ROUTINE), EVENTS_MAX - 1);
+    assert_eq!(dropped(&cluster.state), [Some(change + 1), None]);
 }
 
 #[test]
@@ -78,22 +74,19 @@ fn the_stored_records_follow_when_events_between_changes_are_dropped() {
 #[test]
 fn a_short_snapshot_keeps_changes_and_the_newest_events_and_tells_what_it_lacks() {
     const BYTES_MAX: u64 = 2000;
-    for (level, changes_left) in [(14, 0), (15, 1)] {
-        let mut cluster = Cluster::of(0);
-        cluster.set_level(FeatureLevel::from_wire(level));
-        note(&mut cluster, CHANGE, 1);
-        let change = cluster.index;
-        note(&mut cluster, ROUTINE, 1000);
-        note(&mut cluster, ROUTINE, 1);
+    let mut cluster = Cluster::of(0);
+    note(&mut cluster, CHANGE, 1);
+    let change = cluster.index;
+    note(&mut cluster, ROUTINE, 1000);
+    note(&mut cluster, ROUTINE, 1);
 
-        let snapshot = cluster.state.records().snapshot_within(BYTES_MAX);
-        let event_bytes = snapshot.len() - cluster.state.records().snapshot_within(0).len();
-        assert!(u64::try_from(event_bytes).unwrap() <= BYTES_MAX, "{event_bytes}");
-        let read = ClusterState::decode_snapshot(&snapshot).unwrap();
-        assert_eq!(count(&read, CHANGE), changes_left, "level {level}");
-        assert_eq!(read.events().newest_index(), cluster.index);
-        assert_eq!(dropped(&read), [Some(change + 1), (changes_left == 0).then_some(change)]);
-    }
+    let snapshot = cluster.state.records().snapshot_within(BYTES_MAX);
+    let event_bytes = snapshot.len() - cluster.state.records().snapshot_within(0).len();
+    assert!(u64::try_from(event_bytes).unwrap() <= BYTES_MAX, "{event_bytes}");
+    let read = ClusterState::decode_snapshot(&snapshot).unwrap();
+    assert_eq!(count(&read, CHANGE), 1);
+    assert_eq!(read.events().newest_index(), cluster.index);
+    assert_eq!(dropped(&read), [Some(change + 1), None]);
 }
 
 #[test]

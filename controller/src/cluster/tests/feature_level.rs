@@ -6,9 +6,9 @@ use plimsoll_proto::v1::{self, entry::Change};
 use crate::cluster::testing::{Cluster, registration};
 use crate::cluster::{ClusterState, Mismatch, RULES_VERSION};
 
-fn at_the_first_level() -> Cluster {
+fn at_the_oldest_level() -> Cluster {
     let mut cluster = Cluster::of(2);
-    cluster.state.feature_level = FeatureLevel::FIRST;
+    cluster.set_level(FeatureLevel::OLDEST);
     cluster
 }
 
@@ -23,9 +23,11 @@ fn raise(cluster: &Cluster, spus: &[u32]) -> Change {
 
 #[test]
 fn a_cluster_starts_at_the_level_of_its_first_entry_and_keeps_it_in_snapshots() {
-    for (rules, level) in
-        [(1, FeatureLevel::FIRST), (2, FeatureLevel::FIRST), (RULES_VERSION, FeatureLevel::NEWEST)]
-    {
+    for (rules, level) in [
+        (1, FeatureLevel::from_wire(1)),
+        (2, FeatureLevel::from_wire(1)),
+        (RULES_VERSION, FeatureLevel::NEWEST),
+    ] {
         let bootstrap = v1::BootstrapCluster { cluster_id: vec![7; 16].into(), ..Default::default() };
         let mut state = ClusterState::empty();
         state
@@ -37,12 +39,12 @@ fn a_cluster_starts_at_the_level_of_its_first_entry_and_keeps_it_in_snapshots() 
 
 #[test]
 fn the_level_rises_only_if_every_current_run_was_asked() {
-    let mut cluster = at_the_first_level();
+    let mut cluster = at_the_oldest_level();
     assert_eq!(cluster.refused(raise(&cluster, &[1])), Mismatch::OtherState);
     let late = raise(&cluster, &[1, 2]);
     cluster.done(Change::RegisterSpu(registration(2, 99)));
     assert_eq!(cluster.refused(late), Mismatch::OtherState);
-    assert_eq!(cluster.state.feature_level(), FeatureLevel::FIRST);
+    assert_eq!(cluster.state.feature_level(), FeatureLevel::OLDEST);
 
     let applied = cluster.apply(raise(&cluster, &[1, 2]));
     assert_eq!(applied.events[0].kind, "feature_level_raised");
@@ -52,9 +54,9 @@ fn the_level_rises_only_if_every_current_run_was_asked() {
 
 #[test]
 fn a_registration_of_an_older_node_has_no_effect_after_the_level_rose() {
-    let mut cluster = at_the_first_level();
+    let mut cluster = at_the_oldest_level();
     let older =
-        |nonce| Change::RegisterSpu(v1::RegisterSpu { feature_level_max: 1, ..registration(2, nonce) });
+        |nonce| Change::RegisterSpu(v1::RegisterSpu { feature_level_max: 15, ..registration(2, nonce) });
     cluster.done(older(98));
     cluster.done(raise(&cluster, &[1, 2]));
     assert_eq!(cluster.refused(older(99)), Mismatch::UnknownRules);

@@ -1,6 +1,5 @@
 //! Elections after a power loss that nobody noticed before other replicas left the in-sync set.
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::{self, VolumeState, entry::Change};
 
@@ -120,19 +119,15 @@ fn an_operator_ends_the_wait() {
 }
 
 #[test]
-fn there_are_no_former_members_at_the_first_level_or_with_synced_records() {
-    let mut old = cluster_of(&[1, 2], 1);
-    old.state.feature_level = FeatureLevel::FIRST;
+fn there_are_no_former_members_with_synced_records() {
     let mut synced = Cluster::of(2);
     let Change::CreateTopic(mut entry) = topic("t", TOPIC, &[&[1, 2]], 1) else {
         unreachable!("a topic is created by such an entry")
     };
     entry.config.as_mut().unwrap().set_flush(v1::FlushPolicy::Ack);
     synced.done(Change::CreateTopic(entry));
-    for mut cluster in [old, synced] {
-        cluster.offline(2);
-        assert!(former(&cluster).is_empty());
-        cluster.register_as(1, 2, &[(1, 400)]);
-        assert_eq!(cluster.leader(), 1);
-    }
+    synced.offline(2);
+    assert!(former(&synced).is_empty());
+    synced.register_as(1, 2, &[(1, 400)]);
+    assert_eq!(synced.leader(), 1);
 }

@@ -237,16 +237,12 @@ fn the_memory_for_events_is_bounded() {
 }
 
 #[test]
-fn a_full_replica_joins_a_set_that_is_too_small_once_there_are_transactions() {
-    for (level, joins) in [(4, false), (5, true)] {
-        let mut cluster = Cluster::with_topic();
-        cluster.done(Change::SetInSync(cluster.in_sync(&[1])));
-        cluster.fill(2);
-        cluster.state.feature_level = plimsoll_proto::feature::FeatureLevel::from_wire(level);
-        let joined = cluster.state.with_in_sync(&cluster.in_sync(&[1, 2]));
-        let expected = if joins { Ok(2) } else { Err(Mismatch::IneligibleMember) };
-        assert_eq!(joined.map(|(_, partition)| partition.in_sync.len()), expected, "level {level}");
-    }
+fn a_full_replica_joins_a_set_that_is_too_small() {
+    let mut cluster = Cluster::with_topic();
+    cluster.done(Change::SetInSync(cluster.in_sync(&[1])));
+    cluster.fill(2);
+    cluster.done(Change::SetInSync(cluster.in_sync(&[1, 2])));
+    assert_eq!(cluster.set(), [1, 2]);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Leaderships and nodes that lack memory.
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::{self, SpuDuty, entry::Change};
 
@@ -100,11 +99,4 @@ fn the_mark_outlasts_a_restart_and_a_snapshot_and_a_late_entry_changes_nothing()
             .spus()
             .lacks_memory(SpuId(1))
     );
-}
-
-#[test]
-fn the_entry_waits_for_its_feature_level() {
-    let mut cluster = Cluster::with_topic();
-    cluster.set_level(FeatureLevel::from_wire(14));
-    assert_eq!(cluster.refused(cluster.memory(1, true)), Mismatch::UnknownRules);
 }

@@ -10,6 +10,7 @@ mod footprint;
 mod former;
 mod leadership;
 mod memory;
+mod migration;
 mod moves;
 mod notified;
 mod properties;

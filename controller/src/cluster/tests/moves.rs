@@ -1,6 +1,5 @@
 //! Moves of replicas: new ones are added and catch up, and only then the old ones leave.
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, SpuId};
 use plimsoll_proto::v1::{self, SpuState, VolumeState, entry::Change};
 
@@ -180,9 +179,6 @@ fn a_replica_is_replaced_although_the_others_are_full_or_behind() {
     cluster.done(start_because(&cluster, &[stays, 4, behind], MoveCause::Relief));
     assert_eq!(cluster.refused(finish(&cluster)), Mismatch::NotInSyncYet);
     join(&mut cluster, &[stays, leaves, 4]);
-    let mut at_level_8 = cluster.clone();
-    at_level_8.set_level(FeatureLevel::from_wire(8));
-    assert_eq!(at_level_8.refused(finish(&at_level_8)), Mismatch::NotInSyncYet);
     cluster.done(finish(&cluster));
     assert_eq!((replicas(&cluster), cluster.leader()), (vec![stays, 4, behind], 4));
     assert!(cluster.set().len() + cluster.p().eligible.len() >= had, "{:?}", cluster.p());
@@ -200,9 +196,6 @@ fn relocating(spu: u32) -> Cluster {
     cluster.create_topic("t", TOPIC, &[&[1, 2, 3]], 2);
     let Change::StartReassignment(mut change) = start(&cluster, &[1, 2, 3]) else { panic!("a move") };
     change.to[spu as usize - 1].volume_id = volume(9).to_bytes();
-    let mut at_level_8 = cluster.clone();
-    at_level_8.set_level(FeatureLevel::from_wire(8));
-    assert_eq!(at_level_8.refused(Change::StartReassignment(change.clone())), Mismatch::PlacementChanged);
     cluster.done(Change::StartReassignment(change));
     cluster
 }
@@ -300,14 +293,4 @@ fn a_chosen_minimum_stays_even_if_it_becomes_the_usual_one() {
         cluster.done(finish(&cluster));
         assert_eq!(minimums(&cluster), (2, None));
     }
-}
-
-#[test]
-fn below_its_feature_level_no_minimum_follows() {
-    let mut cluster = five();
-    cluster.state.feature_level = FeatureLevel::from_wire(9);
-    assert_eq!(cluster.refused(start(&cluster, &[1])), Mismatch::Malformed);
-    cluster.done(start(&cluster, &[1, 2]));
-    cluster.done(finish(&cluster));
-    assert_eq!(minimums(&cluster), (2, None));
 }

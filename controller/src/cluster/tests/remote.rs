@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::{self, entry::Change};
 
 use crate::cluster::testing::{Cluster, TOPIC};
@@ -52,12 +51,9 @@ fn only_the_next_version_of_the_present_leader_is_committed() {
 }
 
 #[test]
-fn the_first_store_stays_and_needs_its_feature_level() {
+fn the_first_store_stays() {
     let mut cluster = tiered();
     assert_eq!(cluster.refused(offer(&cluster, "s3://b")), Mismatch::Unchanged);
-    let mut old = Cluster::of(1);
-    old.state.feature_level = FeatureLevel::FIRST;
-    assert_eq!(old.refused(offer(&old, "s3://a")), Mismatch::UnknownRules);
 }
 
 #[test]
@@ -76,7 +72,7 @@ fn the_faults_of_all_nodes_are_one_alert_until_the_last_one_ends() {
 }
 
 #[test]
-fn only_the_next_claim_is_committed_and_only_at_its_level() {
+fn only_the_next_claim_is_committed() {
     let mut cluster = tiered();
     let claim = |cluster: &Cluster, generation, random| {
         let claim = Some(v1::StoreClaim { generation, random });
@@ -87,8 +83,6 @@ fn only_the_next_claim_is_committed_and_only_at_its_level() {
         assert_eq!(cluster.refused(claim(&cluster, generation, 6)), Mismatch::Unchanged);
     }
     cluster.done(claim(&cluster, 2, 6));
-    cluster.state.feature_level = FeatureLevel::from_wire(6);
-    assert_eq!(cluster.refused(claim(&cluster, 3, 7)), Mismatch::Unchanged);
 }
 
 #[test]

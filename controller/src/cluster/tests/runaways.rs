@@ -1,6 +1,5 @@
 //! A topic that fills volumes has one alert.
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::{self, entry::Change};
 
 use crate::cluster::testing::{Cluster, TOPIC};
@@ -33,13 +32,4 @@ fn a_topic_has_one_alert_that_is_stored_and_names_it_to_those_who_may_see_it() {
 
     cluster.done(note(2, false));
     assert_eq!(cluster.state.alerts().all(), []);
-}
-
-#[test]
-fn a_note_needs_its_feature_level() {
-    let mut cluster = Cluster::with_topic();
-    for level in [FeatureLevel::FIRST, FeatureLevel::from_wire(14)] {
-        cluster.state.feature_level = level;
-        assert_eq!(cluster.refused(note(1, true)), Mismatch::UnknownRules);
-    }
 }

@@ -1,6 +1,5 @@
 //! Volumes that are drained, and volumes that their nodes no longer have.
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::v1::{self, SpuDuty, entry::Change};
 
@@ -157,13 +156,4 @@ fn a_volume_that_was_taken_out_early_is_forgotten_only_after_its_last_replica() 
     assert!(applied.touched.spus.contains(&SpuId(1)));
     assert_eq!(kinds(applied), ["volume_removed"]);
     assert_eq!(cluster.state.alerts().all(), []);
-}
-
-#[test]
-fn below_its_feature_level_nothing_is_drained_removed_or_told() {
-    let mut cluster = cluster();
-    cluster.set_level(FeatureLevel::from_wire(14));
-    assert_eq!(cluster.refused(volume_drain(1, 1, true)), Mismatch::UnknownRules);
-    assert_eq!(cluster.refused(removal(&cluster, 1)), Mismatch::UnknownRules);
-    assert_eq!(kinds(cluster.restart_with(1, &[1])), ["spu_registered"]);
 }

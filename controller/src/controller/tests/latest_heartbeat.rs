@@ -15,7 +15,7 @@ fn named(partition: u32) -> v1::StoppedReplica {
 }
 
 fn process(open_files: u64) -> v1::ProcessFacts {
-    v1::ProcessFacts { open_files, memory_limit: "/a".to_owned(), ..Default::default() }
+    v1::ProcessFacts { open_files, memory_limit: "/a".to_owned(), ..super::process() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -70,7 +70,7 @@ async fn a_node_with_many_replicas_registers_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_has_up_to_ten_thousand_partitions_from_feature_level_six_on() {
+async fn a_topic_has_up_to_ten_thousand_partitions() {
     let host = Host::real();
     let controllers = controllers(&host, 1).await;
     let led = leader(&host, &controllers).await;
@@ -79,9 +79,4 @@ async fn a_topic_has_up_to_ten_thousand_partitions_from_feature_level_six_on() {
     let config = |partitions| v1::TopicConfig { partitions, replicas: 1, ..Default::default() };
     admin.create_topic(create("t", config(10_001))).await.unwrap_err();
     admin.create_topic(create("t", config(10_000))).await.unwrap();
-    let earlier = plimsoll_proto::feature::FeatureLevel::from_wire(5);
-    assert_eq!(
-        [4096, 4097].map(|partitions| earlier.allow_config(&config(partitions)).is_ok()),
-        [true, false]
-    );
 }

@@ -1,6 +1,5 @@
 //! Even use of the volumes.
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::{self, SpuDuty};
 
 use crate::placement::testing::World;
@@ -35,20 +34,12 @@ fn a_new_node_gets_a_replica_of_the_topic_of_which_it_lacks_most() {
 #[test]
 fn nothing_moves_to_a_volume_that_is_cordoned_or_has_little_room_or_while_balancing_is_off() {
     type Obstacle = fn(&mut World);
-    let obstacles: [(Obstacle, usize); 7] = [
+    let obstacles: [(Obstacle, usize); 5] = [
         (|_| {}, 2),
         (|world| world.disks.get_mut(&4).unwrap().foreign = 700, 0),
         (|world| world.cluster.done(world.cluster.duty(4, SpuDuty::Serving, SpuDuty::Cordoned)), 0),
-        (|world| world.set(|settings| settings.balances = Some(false)), 0),
+        (|world| world.set(|settings| settings.balances = false), 0),
         (|world| world.set(|settings| settings.moves_max = 0), 0),
-        (|world| world.cluster.set_level(FeatureLevel::from_wire(8)), 0),
-        (
-            |world| {
-                world.cluster.set_level(FeatureLevel::from_wire(8));
-                world.set(|settings| settings.balances = Some(true));
-            },
-            2,
-        ),
     ];
     for (number, (obstacle, moved)) in obstacles.into_iter().enumerate() {
         let mut world = World::of(&[1000; 4]);

@@ -14,7 +14,7 @@ pub(super) fn drain(world: &mut World, spu: u32) {
 #[test]
 fn a_drained_node_is_replaced_one_for_one_and_evenly() {
     let mut world = World::of(&[1000; 5]);
-    world.set(|settings| settings.balances = Some(false));
+    world.set(|settings| settings.balances = false);
     world.topic(&[&[1, 2, 3], &[2, 1, 3], &[2, 3, 4]], 10);
     assert_eq!(world.review_after(0).start, []);
     drain(&mut world, 1);

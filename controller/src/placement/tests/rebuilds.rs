@@ -7,7 +7,7 @@ use crate::placement::testing::World;
 /// Six nodes with replicas. Node 1 has just died.
 fn without_first() -> World {
     let mut world = World::of(&[1000; 6]);
-    world.set(|settings| settings.balances = Some(false));
+    world.set(|settings| settings.balances = false);
     world.topic(&[&[1, 2, 3], &[4, 5, 6], &[2, 3, 1]], 100);
     world.cluster.offline(1);
     world.review_after(0);

@@ -11,7 +11,7 @@ use crate::placement::testing::{World, place};
 fn nothing_makes_room_for_a_partition_that_will_fit_nowhere() {
     for (is_flood, volumes) in [(true, [4, 5, 6]), (false, [4, 5, 6]), (false, [4, 104, 204])] {
         let mut world = World::of(&[1000; 3]);
-        world.set(|settings| settings.balances = Some(false));
+        world.set(|settings| settings.balances = false);
         volumes.into_iter().for_each(|volume| world.add(volume, 1000, ""));
         let large = world.topic(&[&[1, 2, 3]], if is_flood { 905 } else { 960 });
         stop(&mut world, large, if is_flood { &[1, 2, 3] } else { &[] });
@@ -26,7 +26,7 @@ fn nothing_makes_room_for_a_partition_that_will_fit_nowhere() {
 #[test]
 fn others_make_room_if_a_stopped_partition_then_fits() {
     let mut world = World::of(&[1000, 1000, 500]);
-    world.set(|settings| settings.balances = Some(false));
+    world.set(|settings| settings.balances = false);
     world.topic(&[&[1]], 600);
     world.topic(&[&[2], &[2], &[2]], 150);
     world.fill(1);

@@ -1,6 +1,5 @@
 //! Volumes that are short of room, or will be.
 
-use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::{self, entry::Change};
 
 use crate::cluster::MoveCause;
@@ -10,7 +9,7 @@ use crate::placement::testing::World;
 /// Three full nodes with twelve partitions.
 fn full() -> World {
     let mut world = World::of(&[1000; 3]);
-    world.set(|settings| settings.balances = Some(false));
+    world.set(|settings| settings.balances = false);
     world.topic(&[&[1, 2, 3][..]; 12], 80);
     world.settle();
     assert_eq!((world.stopped(), world.started.len()), (12, 0));
@@ -22,7 +21,7 @@ fn added_nodes_or_volumes_end_an_outage_at_once_and_with_few_bytes() {
     for added in [&[4][..], &[4, 5, 6], &[101, 102, 103], &[101, 102]] {
         let mut world = full();
         // A new planner waits a minute before it adds relief.
-        world.set(|settings| settings.balances = Some(false));
+        world.set(|settings| settings.balances = false);
         world.review_after(0);
         added.iter().for_each(|volume| world.add(*volume, 4000, ""));
         while world.stopped() > 0 {
@@ -100,7 +99,7 @@ fn relief_waits_a_minute_and_rests_while_it_is_held_or_paused() {
 #[test]
 fn racks_give_way_to_an_outage_but_not_to_relief_and_are_repaired() {
     let mut world = World::in_racks("abca");
-    world.set(|settings| settings.balances = Some(false));
+    world.set(|settings| settings.balances = false);
     world.topic(&[&[1, 2, 3]], 150);
     world.fill(2);
     world.settle();
@@ -133,7 +132,7 @@ fn replicas_placed_by_hand_move_only_to_end_an_outage() {
 #[test]
 fn replicas_leave_before_their_limits_or_their_growth_fill_a_volume() {
     let mut world = World::of(&[1000; 2]);
-    world.set(|settings| settings.balances = Some(false));
+    world.set(|settings| settings.balances = false);
     world.topic_with(&[&[1], &[1]], 10, |entry| entry.config.as_mut().unwrap().retention_bytes = 500);
     world.settle();
     assert_eq!((world.replicas_on(1), world.replicas_on(2)), (1, 1));
@@ -141,7 +140,7 @@ fn replicas_leave_before_their_limits_or_their_growth_fill_a_volume() {
     // Only the node's account tells of growth. The sizes here grow alike in both cases.
     for (bytes_in_hour, moves) in [(960, 1), (0, 0)] {
         let mut world = World::of(&[1000; 2]);
-        world.set(|settings| settings.balances = Some(false));
+        world.set(|settings| settings.balances = false);
         let topic = world.topic(&[&[1], &[1]], 10);
         world.disk(1).growth.insert(topic, bytes_in_hour);
         world.review_after(0);
@@ -151,20 +150,6 @@ fn replicas_leave_before_their_limits_or_their_growth_fill_a_volume() {
         }
         assert_eq!(world.started.len(), moves, "{bytes_in_hour} bytes in an hour");
     }
-}
-
-#[test]
-fn below_its_feature_level_a_cluster_only_drains_and_relieves() {
-    let mut world = World::in_racks("aabc");
-    world.cluster.set_level(FeatureLevel::from_wire(8));
-    world.topic(&[&[1, 2, 3][..]; 4], 100);
-    world.add(101, 1000, "a");
-    world.disks.get_mut(&1).unwrap().foreign = 480;
-    world.settle();
-    assert_eq!(world.started, []);
-    world.disks.get_mut(&1).unwrap().foreign = 520;
-    world.settle();
-    assert!(world.replicas_on(4) > 0 && world.replicas_on(101) == 0, "{:?}", world.places());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::placement::testing::World;
 /// Node 1 is drained to node 4, where nothing arrives. Node 5 comes later.
 fn stuck(moves_max: u32) -> World {
     let mut world = World::of(&[1000; 4]);
-    world.set(|settings| (settings.moves_max, settings.balances) = (moves_max, Some(false)));
+    world.set(|settings| (settings.moves_max, settings.balances) = (moves_max, false));
     world.topic(&[&[1, 2, 3][..]; 4], 50);
     world.slow.insert(4);
     drain(&mut world, 1);

@@ -68,7 +68,7 @@ fn a_rebuild_trims_only_if_no_volume_has_plain_room_and_takes_at_most_half_of_it
         [([1000, 1000, 4000, 700], 4), ([1000, 1000, 4000, 600], 3), ([1000, 1000, 200, 200], 1)]
     {
         let mut world = World::of(&capacities);
-        world.set(|settings| settings.balances = Some(false));
+        world.set(|settings| settings.balances = false);
         trimmed_topic(&mut world, &[&[1, 2]], 500);
         trimmed_topic(&mut world, &[&[3]], (capacities[2] * 8 / 10).saturating_sub(400));
         world.cluster.offline(1);
