@@ -114,7 +114,7 @@ impl MetadataImage {
             controller_leader: None,
             controllers: BTreeMap::new(),
             access: Arc::new(Access::pending()),
-            feature_level: FeatureLevel::FIRST,
+            feature_level: FeatureLevel::OLDEST,
             quotas: Arc::default(),
             settings: Arc::default(),
             object_store: None,

@@ -1,6 +1,5 @@
 //! Topics whose old records move to an object store (`docs/rfcs/0041-object-store.md`).
 
-use crate::feature::Feature;
 use crate::ids::{ClusterId, Offset, PartitionId};
 use crate::image::MetadataImage;
 use crate::topic::{ConfigError, KafkaSettings};
@@ -63,8 +62,9 @@ pub fn own_folder(image: &MetadataImage) -> ClusterId {
 }
 
 /// The configuration without remote storage, and without the settings that need it.
-pub fn turned_off(config: TopicConfig) -> TopicConfig {
-    TopicConfig { uploads_paused: false, ..crate::settings::without(Feature::ObjectStore, config) }
+pub fn turned_off(mut config: TopicConfig) -> TopicConfig {
+    crate::settings::table::FOR_REMOTE_STORAGE.iter().for_each(|setting| setting.clear(&mut config));
+    TopicConfig { uploads_paused: false, ..config }
 }
 
 /// True if a filling disk may turn remote storage on. A Kafka client that has turned it off by name has opted out.

@@ -4,8 +4,8 @@
 //! overrides.
 
 use plimsoll_proto::compaction::LIMITS;
-use plimsoll_proto::feature::Feature;
-use plimsoll_proto::settings::{self, flush, kafka};
+use plimsoll_proto::settings::table::{FOR_CLEANING, FOR_REMOTE_STORAGE};
+use plimsoll_proto::settings::{flush, kafka};
 use plimsoll_proto::topic::{KafkaSettings, keeps_everything};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
@@ -49,7 +49,7 @@ pub(super) fn completed(topic: &Topic, request: &v1::AlterTopicRequest) -> v1::A
         return request.clone();
     }
     let mut completed = request.clone();
-    for setting in settings::of_feature(Feature::Compaction) {
+    for setting in FOR_CLEANING {
         if let Some(value) = setting.requested(request).or_else(|| setting.given_in(&topic.kafka_settings)) {
             setting.request(&mut completed, value);
         }
@@ -85,7 +85,7 @@ pub(super) fn after(
         _ => kafka::named(name).is_some_and(|setting| {
             setting.requested(request).is_some()
                 || (policy && LIMITS.contains(&setting))
-                || (remote && setting.feature == Some(Feature::ObjectStore))
+                || (remote && FOR_REMOTE_STORAGE.contains(&setting))
         }),
     };
     let mut settings = topic.kafka_settings.clone();

@@ -65,15 +65,6 @@ impl TokenIssuer {
     }
 }
 
-/// True if an issuer has a setting that servers below feature level 15 would overlook.
-pub(super) fn has_options(issuer: &TokenIssuer) -> bool {
-    !issuer.more_audiences.is_empty()
-        || !issuer.fallback_user_claim.is_empty()
-        || !issuer.groups_separator.is_empty()
-        || !issuer.proxy.is_empty()
-        || issuer.accepted_tokens != 0
-}
-
 /// One setting that changes. Its values have no secret, and are empty if the setting is not set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoginChange {

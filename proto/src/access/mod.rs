@@ -21,7 +21,6 @@ use std::sync::Arc;
 
 use prost::Message as _;
 
-use crate::feature::Feature;
 use crate::invalid::Invalid;
 use crate::v1::{self, Enforcement, ErrorDetail, Operation, Reason};
 
@@ -305,24 +304,6 @@ impl Access {
     /// True if the cluster makes no use of permissions, or the server has yet to hear of them.
     pub fn is_off(&self) -> bool {
         self.enforcement() == Enforcement::Off
-    }
-
-    /// The features that a server must know to read these users and rules.
-    pub fn features(&self) -> impl Iterator<Item = Feature> {
-        let mut names = self.users.keys().chain(self.rules.iter().map(|rule| &rule.user));
-        let is_of_kafka = !(self.rules.iter().all(rules::is_of_first_level)
-            && self.users.values().all(Verifier::is_of_first_level));
-        let used = [
-            (self.audit, Feature::AuditMode),
-            (is_of_kafka, Feature::KafkaAccess),
-            (names.any(|name| name != "*" && !names::is_of_first_level(name)), Feature::FreeUserNames),
-            (self.rules.iter().any(rules::is_on_transactional_ids), Feature::Transactions),
-            (self.rules.iter().any(rules::needs_whole_acls), Feature::WholeAcls),
-            (self.rules.iter().nth(1000).is_some(), Feature::ManyRules),
-            (self.has_logins(), Feature::Logins),
-            (self.logins.issuers.iter().any(logins::has_options), Feature::IssuerOptions),
-        ];
-        used.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature))
     }
 
     /// Users with a password, by name.

@@ -46,13 +46,6 @@ fn is_invisible(letter: char) -> bool {
         || matches!(letter, '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 
-/// True if servers of every feature level accept the name.
-pub(super) fn is_of_first_level(name: &str) -> bool {
-    name.len() <= 64
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '@'))
-        && !name.starts_with(['-', '@'])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -159,13 +159,6 @@ impl Verifier {
     pub fn find(&self, password: &str) -> Option<&Credential> {
         self.credentials.iter().find(|credential| credential.is(password))
     }
-
-    /// True if servers of every feature level can read it.
-    pub(super) fn is_of_first_level(&self) -> bool {
-        self.credentials.iter().all(|credential| {
-            credential.mechanism() == Mechanism::Sha256 && (8..=64).contains(&credential.salt().len())
-        })
-    }
 }
 
 /// Hash under which a process remembers a password that was right, without keeping the password.

@@ -43,7 +43,7 @@ fn is_on_cluster(rule: &Acl) -> bool {
     rule.topic.is_empty() && rule.group.is_empty()
 }
 
-pub(super) fn is_on_transactional_ids(rule: &Acl) -> bool {
+fn is_on_transactional_ids(rule: &Acl) -> bool {
     rule.topic.starts_with(TRANSACTIONAL_ID)
 }
 
@@ -182,19 +182,4 @@ fn misfit(rule: &Acl, operation: Operation) -> Option<&'static str> {
         DescribeConfigs | AlterConfigs => return None,
     };
     (!fits).then_some(why)
-}
-
-/// True if servers of every feature level accept the operations of this sound rule.
-pub(super) fn is_of_first_level(rule: &Acl) -> bool {
-    rule.operations().all(|operation| match operation {
-        Produce | Consume | Describe | Delete | Group | Admin => true,
-        Create | Alter => !is_on_cluster(rule),
-        All | AddPartitions | DescribeConfigs | AlterConfigs | IdempotentWrite | Unspecified => false,
-    })
-}
-
-/// True if servers below feature level 12 would misread or refuse this sound rule.
-pub(super) fn needs_whole_acls(rule: &Acl) -> bool {
-    let is_on_settings = rule.operations().any(|held| matches!(held, DescribeConfigs | AlterConfigs));
-    !rule.is_plain() || (is_on_settings && !rule.group.is_empty())
 }

@@ -126,27 +126,6 @@ fn only_the_audit_mode_keeps_rules_from_being_enforced() {
 }
 
 #[test]
-fn all_that_earlier_servers_would_misread_needs_a_feature() {
-    let both = Verifier::new("correct horse", [1; 16]).expect("a good password").to_wire("app");
-    let old = v1::User { sha512: None, ..both.clone() };
-    let of_user = |user| v1::Access { users: vec![user], ..v1::Access::default() };
-    let of_rule = |name, topic, held| with(vec![rule(name, topic, "", &[held])]).to_wire();
-    for (wire, needed) in [
-        (of_user(old.clone()), None),
-        (of_rule("*", "t", Operation::Alter), None),
-        (v1::Access { audit: true, ..v1::Access::default() }, Some(Feature::AuditMode)),
-        (of_user(both), Some(Feature::KafkaAccess)),
-        (of_user(v1::User { salt: vec![1; 65].into(), ..old.clone() }), Some(Feature::KafkaAccess)),
-        (of_rule("app", "", Operation::Alter), Some(Feature::KafkaAccess)),
-        (of_rule("app", "t", Operation::All), Some(Feature::KafkaAccess)),
-        (of_rule("Jane Doe", "t", Operation::Alter), Some(Feature::FreeUserNames)),
-        (of_user(v1::User { name: "Jane Doe".to_owned(), ..old }), Some(Feature::FreeUserNames)),
-    ] {
-        assert_eq!(Access::from_wire(wire.clone()).expect("sound").features().next(), needed, "{wire:?}");
-    }
-}
-
-#[test]
 fn without_users_and_rules_whoever_is_let_in_may_do_everything() {
     let access = Access::default();
     for (caller, allowed) in [(user("x"), true), (Caller::Trusted, true), (Caller::Nobody, false)] {
@@ -312,7 +291,6 @@ fn rules_for_transactional_ids_and_rules_for_topics_do_not_mix() {
     ] {
         assert_eq!(access.allows(&user(name), operation, resource), allowed, "{name} {resource}");
     }
-    assert!(access.features().any(|feature| feature == Feature::Transactions));
     assert!(check(&rule("app", "transactional-id:a", "", &[Consume])).is_err());
     assert!(check(&rule("app", "transactional-id:", "", &[Produce])).is_err());
 }
@@ -336,7 +314,7 @@ fn a_denial_beats_every_permission_but_that_of_an_administrator() {
     ];
     let access = Access::from_wire(v1::Access { acls, ..Default::default() }).expect("sound");
     assert_eq!(access.bytes(), access.to_wire().encoded_len());
-    assert!(access.to_wire().rules.is_empty() && access.features().any(|it| it == Feature::WholeAcls));
+    assert!(access.to_wire().rules.is_empty());
     for (name, group, address, operation, expected) in [
         ("ann", "", "10.0.0.1", Produce, false),
         ("ann", "", "10.0.0.1", Describe, true),

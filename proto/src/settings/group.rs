@@ -82,11 +82,6 @@ pub const ALL: &[&KafkaSetting] = &[
     SHARE_SESSION,
 ];
 
-/// True if the setting with this name acts on share groups.
-pub fn is_for_queues(name: &str) -> bool {
-    !name.starts_with("consumer.")
-}
-
 /// The settings that may have a default for the whole cluster. Those of dead letters may not, because they need permissions.
 pub fn with_cluster_default() -> impl Iterator<Item = &'static KafkaSetting> {
     ALL.iter().copied().filter(|setting| setting.name.starts_with("share."))

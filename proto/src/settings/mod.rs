@@ -1,4 +1,4 @@
-//! The settings of a topic. Each has one row in [`table`], which gives it its flag, Kafka's name, default, range, feature level,
+//! The settings of a topic. Each has one row in [`table`], which gives it its flag, Kafka's name, default, range,
 //! field in the console, method of [`TopicSettings`] and row in the manual.
 //!
 //! To add a setting:
@@ -28,7 +28,6 @@ pub use defaults::new_config;
 pub use table::ALL;
 
 use self::kafka::{KafkaSetting, Values};
-use crate::feature::Feature;
 use crate::v1::{AlterTopicRequest, TopicConfig};
 
 /// One setting. Every value is a number here: milliseconds, bytes, millionths, 1 for true, or the number of an enum's value.
@@ -52,8 +51,6 @@ pub struct TopicSetting {
     pub default_in_words: Option<&'static str>,
     /// The values that a topic may give, and the same for people.
     pub range: Option<(RangeInclusive<u64>, &'static str)>,
-    /// The feature that a topic needs to give a value.
-    pub feature: Option<Feature>,
     /// Label in the console's forms, which show such settings first.
     pub label: Option<&'static str>,
     /// The page of the manual that tells more.
@@ -185,7 +182,6 @@ impl TopicSetting {
             default: 0,
             default_in_words: None,
             range: None,
-            feature: None,
             label: None,
             page: None,
             access,
@@ -216,10 +212,6 @@ impl TopicSetting {
         Self { range: Some((range, words)), ..self }
     }
 
-    const fn feature(self, feature: Feature) -> Self {
-        Self { feature: Some(feature), ..self }
-    }
-
     const fn label(self, label: &'static str) -> Self {
         Self { label: Some(label), ..self }
     }
@@ -227,17 +219,6 @@ impl TopicSetting {
     const fn page(self, page: &'static str) -> Self {
         Self { page: Some(page), ..self }
     }
-}
-
-/// The settings that need this feature.
-pub fn of_feature(feature: Feature) -> impl Iterator<Item = &'static TopicSetting> {
-    ALL.iter().copied().filter(move |setting| setting.feature == Some(feature))
-}
-
-/// The configuration as feature levels without this feature know it.
-pub fn without(feature: Feature, mut config: TopicConfig) -> TopicConfig {
-    of_feature(feature).for_each(|setting| setting.clear(&mut config));
-    config
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use super::field::{Access, Argument as _, Field, shape};
 use super::kafka::{INT_MAX, NEVER, Values};
 use super::{Choice, Kind, TopicSetting, TopicSettings, Zero};
 use crate::compaction::{DELETE_RETENTION_MS_DEFAULT, DIRTY_PPM_DEFAULT, MILLION};
-use crate::feature::Feature;
 use crate::topic::{self, BATCH_BYTES_DEFAULT, SEGMENT_BYTES_DEFAULT};
 use crate::v1::{CleanupPolicy, FlushPolicy, OnPressure, TopicCompression};
 
@@ -69,7 +68,6 @@ settings! {
         .flag("retention-topic-bytes")
         .kafka("plimsoll.retention.topic.bytes", "-1", Values::Long(i64::MIN))
         .kafka_default("plimsoll.retention.topic.bytes")
-        .feature(Feature::TopicSizeLimit)
         .label("Size of the whole topic")
         .page("disk-full.md#one-limit-for-a-whole-topic");
 
@@ -131,29 +129,25 @@ settings! {
         "Whether records keep the time of their producer, or get the time of their append. Consumers see this time",
         .flag("timestamps")
         .kafka("message.timestamp.type", "CreateTime", Values::OneOf(&["CreateTime", "LogAppendTime"]))
-        .kafka_default("log.message.timestamp.type")
-        .feature(Feature::TimestampRules);
+        .kafka_default("log.message.timestamp.type");
 
     TIMESTAMP_BEFORE_MAX = timestamp_before_ms_max, timestamp_before_max(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Refuses records whose time is more than this before the leader's clock",
         .flag("timestamp-before-max")
         .kafka("message.timestamp.before.max.ms", NEVER, Values::Long(0))
-        .kafka_default("log.message.timestamp.before.max.ms")
-        .feature(Feature::TimestampRules);
+        .kafka_default("log.message.timestamp.before.max.ms");
 
     TIMESTAMP_AFTER_MAX = timestamp_after_ms_max, timestamp_after_max(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Refuses records whose time is more than this after the leader's clock and the cluster's",
         .flag("timestamp-after-max")
         .kafka("message.timestamp.after.max.ms", NEVER, Values::Long(0))
         .kafka_default("log.message.timestamp.after.max.ms")
-        .default_in_words("1h")
-        .feature(Feature::TimestampRules);
+        .default_in_words("1h");
 
     CLEANUP_POLICY = cleanup_policy, cleanup_policy(CleanupPolicy), Kind::Choice(CLEANUP_POLICIES),
         "Records that the topic removes",
         .flag("cleanup-policy")
         .kafka("cleanup.policy", "delete", Values::SomeOf(&["compact", "delete"]))
-        .feature(Feature::Compaction)
         .page("#compaction");
 
     DELETE_RETENTION = delete_retention_ms, delete_retention(Duration), Kind::Time(Zero::Plain),
@@ -161,22 +155,19 @@ settings! {
         .flag("delete-retention")
         .kafka("delete.retention.ms", "86400000", Values::Long(0))
         .kafka_default("log.cleaner.delete.retention.ms")
-        .default(DELETE_RETENTION_MS_DEFAULT)
-        .feature(Feature::Compaction);
+        .default(DELETE_RETENTION_MS_DEFAULT);
 
     MIN_COMPACTION_LAG = min_compaction_lag_ms, min_compaction_lag(Duration), Kind::Time(Zero::Plain),
         "Age below which records are not cleaned. It counts from their append",
         .flag("min-compaction-lag")
         .kafka("min.compaction.lag.ms", "0", Values::Long(0))
-        .kafka_default("log.cleaner.min.compaction.lag.ms")
-        .feature(Feature::Compaction);
+        .kafka_default("log.cleaner.min.compaction.lag.ms");
 
     MAX_COMPACTION_LAG = max_compaction_lag_ms, max_compaction_lag(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Age at which records are cleaned at the latest",
         .flag("max-compaction-lag")
         .kafka("max.compaction.lag.ms", NEVER, Values::Long(1))
-        .kafka_default("log.cleaner.max.compaction.lag.ms")
-        .feature(Feature::Compaction);
+        .kafka_default("log.cleaner.max.compaction.lag.ms");
 
     MIN_CLEANABLE_DIRTY_RATIO = min_cleanable_dirty_ppm, min_cleanable_dirty_ratio(f64), Kind::Ratio,
         "Share of a log that must be new before it is cleaned again",
@@ -184,44 +175,38 @@ settings! {
         .kafka("min.cleanable.dirty.ratio", "0.5", Values::Ratio)
         .kafka_default("log.cleaner.min.cleanable.ratio")
         .default(DIRTY_PPM_DEFAULT as u64)
-        .range(0..=MILLION as u64, "0 to 1")
-        .feature(Feature::Compaction);
+        .range(0..=MILLION as u64, "0 to 1");
 
     REMOTE_STORAGE = remote_storage, remote_storage(bool), Kind::Switch,
         "Moves old records to the object store of the cluster",
         .flag("remote-storage")
         .kafka("remote.storage.enable", "false", Values::Boolean)
         .kafka_default("plimsoll.remote.storage.enable")
-        .feature(Feature::ObjectStore)
         .page("object-store.md");
 
     LOCAL_RETENTION = local_retention_ms, local_retention(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Age at which uploaded records leave the disks. Without a limit they stay while there is room",
         .flag("local-retention")
         .kafka("local.retention.ms", "-2", Values::Long(-2))
-        .kafka_default("log.local.retention.ms")
-        .feature(Feature::ObjectStore);
+        .kafka_default("log.local.retention.ms");
 
     LOCAL_RETENTION_BYTES = local_retention_bytes, local_retention_bytes(Option<u64>), Kind::Size(Zero::NoLimit),
         "Size of a partition beyond which uploaded records leave the disks",
         .flag("local-retention-bytes")
         .kafka("local.retention.bytes", "-2", Values::Long(-2))
-        .kafka_default("log.local.retention.bytes")
-        .feature(Feature::ObjectStore);
+        .kafka_default("log.local.retention.bytes");
 
     UPLOADS_PAUSED = uploads_paused, uploads_paused(bool), Kind::Choice(UPLOADS),
         "Whether a topic with remote storage uploads further records",
         .flag("uploads")
         .kafka("remote.log.copy.disable", "false", Values::Boolean)
-        .kafka_default("plimsoll.remote.log.copy.disable")
-        .feature(Feature::Spilling);
+        .kafka_default("plimsoll.remote.log.copy.disable");
 
     NEVER_SPILLS = never_spills, never_spills(bool), Kind::Choice(SPILLS),
         "Whether a filling disk may turn remote storage on, in a cluster that spills",
         .flag("spill")
         .kafka("plimsoll.spill", "allowed", Values::OneOf(&["allowed", "never"]))
         .kafka_default("plimsoll.spill")
-        .feature(Feature::Spilling)
         .page("object-store.md#spill-when-a-disk-fills");
 
     KEEPS_UNREAD = keeps_unread, keeps_unread(bool), Kind::Choice(AT_LIMIT),
@@ -229,7 +214,6 @@ settings! {
         .flag("at-limit")
         .kafka("plimsoll.retention.keep.unread", "false", Values::Boolean)
         .kafka_default("plimsoll.retention.keep.unread")
-        .feature(Feature::KeptUnread)
         .label("At the size limit")
         .page("disk-full.md#a-limit-that-keeps-unread-records");
 
@@ -238,16 +222,20 @@ settings! {
         .flag("compression")
         .kafka("compression.type", "producer", Values::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]))
         .kafka_default("compression.type")
-        .feature(Feature::TopicCompression)
         .page("#compression");
 
     IS_PROTECTED = is_protected, is_protected(bool), Kind::Choice(PROTECTION),
         "Whether the topic refuses to be deleted, to be trimmed by a command, and to get lower limits",
         .flag("protection")
         .kafka("plimsoll.protected", "false", Values::Boolean)
-        .feature(Feature::ProtectedTopics)
         .page("#protect-a-topic");
 }
+
+/// The settings for cleaning a compacted topic.
+pub const FOR_CLEANING: [&TopicSetting; 5] =
+    [CLEANUP_POLICY, DELETE_RETENTION, MIN_COMPACTION_LAG, MAX_COMPACTION_LAG, MIN_CLEANABLE_DIRTY_RATIO];
+/// Remote storage, and the limits that need it.
+pub const FOR_REMOTE_STORAGE: [&TopicSetting; 3] = [REMOTE_STORAGE, LOCAL_RETENTION, LOCAL_RETENTION_BYTES];
 
 const fn choice(name: &'static str, value: u64, about: &'static str) -> Choice {
     Choice { name, value, about }

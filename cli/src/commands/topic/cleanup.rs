@@ -4,7 +4,7 @@ pub(crate) use plimsoll_advice::cleaning::LogCleaning;
 use plimsoll_advice::settings;
 use plimsoll_client::TopicConfig;
 use plimsoll_proto::compaction;
-use plimsoll_proto::feature::Feature;
+use plimsoll_proto::settings::table::FOR_CLEANING;
 
 use crate::typed::Typed;
 
@@ -22,7 +22,7 @@ pub(super) fn line(name: &str, config: &TopicConfig) -> String {
     if !compaction::is_cleaned(config) {
         return String::new();
     }
-    let own = settings::with_flags().filter(|(_, setting)| setting.feature == Some(Feature::Compaction));
+    let own = settings::with_flags().filter(|(_, setting)| FOR_CLEANING.contains(setting));
     let texts = own.map(|(flag, setting)| {
         format!("{} {}", flag.replace('-', " "), settings::exact(setting, settings::value(setting, config)))
     });

@@ -9,12 +9,11 @@ pub mod catalog;
 mod tests;
 
 use kafka_protocol::ResponseError as Code;
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::kafka::{KafkaSetting, items, parse_limit};
 use plimsoll_proto::settings::table::{
-    CLEANUP_POLICY, FLUSH, IS_PROTECTED, MIN_IN_SYNC, TIMESTAMP_AFTER_MAX,
+    CLEANUP_POLICY, FLUSH, FOR_CLEANING, IS_PROTECTED, MIN_IN_SYNC, TIMESTAMP_AFTER_MAX,
 };
 use plimsoll_proto::settings::{self, TopicSetting, flush, minimum};
 use plimsoll_proto::topic::{
@@ -244,9 +243,8 @@ impl Settings {
             ..AlterTopicRequest::default()
         };
         for setting in settings::ALL.iter().filter(|setting| !(waits && **setting == CLEANUP_POLICY)) {
-            // Settings for these features that were given below their level are stored, but not in the configuration yet.
-            let may_be_only_stored =
-                matches!(setting.feature, Some(Feature::Compaction | Feature::TopicCompression));
+            // Settings for cleaning that were given below feature level 4 are stored, but not in the configuration yet.
+            let may_be_only_stored = FOR_CLEANING.contains(setting);
             let present = if may_be_only_stored { &config } else { &before };
             if setting.value(present) != setting.value(&after) {
                 setting.request(&mut request, setting.value(&after));

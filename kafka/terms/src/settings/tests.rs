@@ -181,7 +181,7 @@ fn a_topic_from_a_lower_level_is_cleaned_only_when_its_policy_is_set_again() {
     let given = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "7")];
     // Level 3 stored the settings beside a configuration without them. Lower levels stored none.
     let mut stored = created(&given);
-    stored.config = stored.config.map(|config| settings::without(Feature::Compaction, config));
+    FOR_CLEANING.iter().for_each(|setting| setting.clear(stored.config.as_mut().expect("complete")));
     let unstored = TopicInfo { kafka_settings: KafkaSettings::new(), ..stored.clone() };
     for (topic, lag_ms) in [(unstored, 0), (stored, 7)] {
         let topic = changed(&topic, &[("delete.retention.ms", Some("5"))]);

@@ -84,7 +84,7 @@ fn an_idle_log_with_uncertain_records_keeps_neither_the_feature_level_nor_a_stop
     let (disk, mut volume, _) = failed();
     disk.set_sync_fails(false);
     volume.raise_feature_level(FeatureLevel::NEWEST).unwrap();
-    assert_eq!(volume.feature_level(), FeatureLevel::FIRST, "a failed volume stores nothing");
+    assert_eq!(volume.feature_level(), FeatureLevel::OLDEST, "a failed volume stores nothing");
     volume.rebuild(LATER, WALL_MS).unwrap();
     volume.tick(LATER, WALL_MS, &ReplicaGuards::new());
 
