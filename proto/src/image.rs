@@ -424,10 +424,10 @@ mod tests {
     fn a_higher_feature_level_is_a_change_and_stays() {
         let mut image = MetadataImage::empty();
         image.apply(update(5, None)).expect("full");
-        let raised = v1::MetadataUpdate { feature_level: 2, ..update(6, Some(5)) };
+        let raised = v1::MetadataUpdate { feature_level: 16, ..update(6, Some(5)) };
         assert_eq!(image.apply(raised), Ok(Changed::Yes));
         assert_eq!(image.apply(update(7, Some(6))), Ok(Changed::No));
-        assert_eq!(image.feature_level.to_wire(), 2);
+        assert_eq!(image.feature_level.to_wire(), 16);
     }
 
     #[test]

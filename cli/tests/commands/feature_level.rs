@@ -16,7 +16,7 @@ fn the_level_rises_when_an_admin_asks_and_every_server_agrees() {
             &controllers,
             (Role::Controller, 1),
             &controller,
-            &["--bootstrap", "--feature-level", "1"],
+            &["--bootstrap", "--feature-level", "15"],
         )
     };
     let start_spu =
@@ -50,9 +50,9 @@ fn the_level_rises_when_an_admin_asks_and_every_server_agrees() {
     wait("cluster finalize --dry-run", 1, "storage node 2 does not answer");
     assert_eq!(ask("cluster finalize").0, 1);
     let _returned = start_spu(2, &second);
-    wait("cluster finalize --dry-run", 0, &format!("would raise the feature level from 1 to {newest}"));
-    assert!(ask("cluster upgrade --check").1.contains("at feature level 1"));
-    wait("cluster finalize", 0, &format!("raised the feature level from 1 to {newest}"));
+    wait("cluster finalize --dry-run", 0, &format!("would raise the feature level from 15 to {newest}"));
+    assert!(ask("cluster upgrade --check").1.contains("at feature level 15"));
+    wait("cluster finalize", 0, &format!("raised the feature level from 15 to {newest}"));
 
     // The flag applies only to a new cluster.
     terminate(&mut leading);
@@ -60,4 +60,24 @@ fn the_level_rises_when_an_admin_asks_and_every_server_agrees() {
     wait("cluster finalize", 0, &format!("at feature level {newest} already"));
     assert!(!ask("cluster upgrade --check").1.contains("feature level"));
     assert!(ask("events").1.contains("feature_level_raised"));
+}
+
+#[test]
+fn a_new_cluster_is_refused_a_level_that_the_release_does_not_run_at() {
+    let (folder, [controller]) = (Folder::new("low-level"), free_addresses());
+    let clock = Host::real().clock;
+    for level in ["14", "17"] {
+        let flags = ["--bootstrap", "--feature-level", level];
+        let mut server =
+            folder.member(std::slice::from_ref(&controller), (Role::Controller, 1), &controller, &flags);
+        let until = clock.now() + WAIT_MAX;
+        let ended = loop {
+            if let Some(status) = server.ended().unwrap() {
+                break status;
+            }
+            assert!(clock.now() < until, "it runs at level {level}");
+        };
+        assert_eq!(ended.code(), Some(7));
+        assert!(server.last_lines(5).contains("feature_level must be 15 or 16"));
+    }
 }
