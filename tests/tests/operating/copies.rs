@@ -170,7 +170,8 @@ async fn a_cluster_gets_its_missing_copies_with_one_command() {
     let t = Recorded::of(&client, "t").await;
     t.produce(0, 100).await;
     let committed = commit(&client, 7).await;
-    has(&client, OFFSETS_TOPIC, 3, &[1]).await;
+    // Its small areas still fit on the full disks.
+    has(&client, OFFSETS_TOPIC, 3, &[1, 2, 3]).await;
     let found = health(&cluster).await;
     assert!(found.contains("TOPIC_FEW_COPIES"), "{found}");
 
