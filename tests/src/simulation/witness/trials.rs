@@ -99,6 +99,9 @@ async fn write(producer: &Producer, records: u64) -> Result<(), Problem> {
 async fn lose_unread_records(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a group that loses records");
     let producer = create(observer, 1, MIB / 2).await?;
+    // After a move, the new node watches the group anew, and names it up to 40 s later.
+    let moves = observer.client.admin().moves();
+    moves.pause(true).await?;
     let (partition, _) = observer.partition_of(TOPIC, 0)?;
     let group = observer.client.group(GROUP);
     retry(observer, "commit an offset", async || {
@@ -121,7 +124,7 @@ async fn lose_unread_records(observer: &Observer) -> Result<(), Problem> {
     while observer.told.borrow().witness.witness.is_named(&Victim::Group(GROUP.to_owned())) {
         observer.host.clock.sleep(Duration::from_secs(1)).await;
     }
-    Ok(())
+    Ok(moves.pause(false).await.map(drop)?)
 }
 
 /// A move fills a new replica while the old one is in sync.
