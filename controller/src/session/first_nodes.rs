@@ -14,7 +14,7 @@ const TOGETHER: Duration = Duration::from_millis(200);
 
 /// True if more nodes may be about to register, and would change the plan for a topic.
 ///
-/// The default number of replicas follows from the number of nodes, and too few would put records at risk. So that wait is
+/// The default number of replicas follows from the number of nodes, and a topic with too few must copy its records later. So that wait is
 /// long. A plan that is only uneven gets a short one.
 pub(super) fn are_awaited(
     state: &ClusterState,

@@ -130,9 +130,11 @@ pub(super) fn lost(picture: &Picture<'_>, found: &mut Occurrences) {
         (name, format!("no replica has offsets {from} to {to}"), since_ms)
     });
     let ends = picture.status.losses.iter().filter_map(|event| {
+        // The reason of an election names only the step that led to it.
+        let cause = if event.to.is_empty() { event.reason.as_str() } else { "after an unclean election" };
         let detail = format!(
-            "spu {} may lack the last acknowledged records ({}); this finding ends after 24 hours",
-            event.spu_id, event.reason
+            "spu {} may lack the last acknowledged records ({cause}); this finding ends after 24 hours",
+            event.spu_id
         );
         Some((partition(picture, &event.topic_id, event.partition)?, detail, event.time_ms))
     });
