@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Volume;
 use super::context::Context;
-use super::metadata_file::{MetadataFile, Owner, Written};
+use super::metadata_file::{MetadataFile, Written};
 use crate::fs::{Disk, DiskError};
 use crate::slots::SlotFile;
 
@@ -36,7 +36,7 @@ impl ClockFile {
     pub(crate) fn open(disk: &dyn Disk) -> Result<Self, DiskError> {
         let (slots, payload) = SlotFile::open_or_absent(disk, FILE, MAGIC)?;
         Ok(Self {
-            file: MetadataFile::new(slots, Owner { syncs_dir: true, written }),
+            file: MetadataFile::new(slots, written),
             ahead_ms: payload.as_deref().and_then(decode).unwrap_or(0),
             again_at: Duration::ZERO,
         })

@@ -5,14 +5,8 @@ use super::jobs::{JobKind, JobQueue, Task};
 use crate::fs::{Disk, DiskError};
 use crate::slots::SlotFile;
 
-/// The part of a volume that has the file.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Owner {
-    /// The first write creates the file, so each write also syncs the directory.
-    pub(crate) syncs_dir: bool,
-    /// Must call [`MetadataFile::written`] on the owner's file.
-    pub(crate) written: fn(&mut Volume, Written),
-}
+/// Tells the part of a volume that has the file. It must call [`MetadataFile::written`].
+pub(crate) type Owner = fn(&mut Volume, Written);
 
 #[derive(Debug)]
 pub(crate) struct MetadataFile {
@@ -68,12 +62,13 @@ impl Task for Write {
 
     fn run(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
         self.slots.write(disk, &self.payload)?;
-        if self.owner.syncs_dir { disk.sync_dir("") } else { Ok(()) }
+        // The first write creates the file. A power loss must not take its name away.
+        disk.sync_dir("")
     }
 
     fn finish(self: Box<Self>, volume: &mut Volume, result: Result<(), DiskError>) -> Result<(), DiskError> {
         let Self { owner, slots, payload } = *self;
-        (owner.written)(volume, Written { slots, durable: result.is_ok().then_some(payload) });
+        owner(volume, Written { slots, durable: result.is_ok().then_some(payload) });
         result
     }
 }

@@ -9,7 +9,7 @@
 
 use super::Volume;
 use super::jobs::JobQueue;
-use super::metadata_file::{MetadataFile, Owner};
+use super::metadata_file::MetadataFile;
 use crate::fs::{Disk, DiskError};
 use crate::slots::SlotFile;
 
@@ -43,12 +43,7 @@ impl Registrations {
         let (nonces, [scrubbed_ms, reached_ms]) = decode(&payload.unwrap_or_default());
         let written =
             |volume: &mut Volume, written| volume.registrations.file.written(written, &mut volume.cx.jobs);
-        Ok(Self {
-            file: MetadataFile::new(slots, Owner { syncs_dir: false, written }),
-            nonces,
-            scrubbed_ms,
-            reached_ms,
-        })
+        Ok(Self { file: MetadataFile::new(slots, written), nonces, scrubbed_ms, reached_ms })
     }
 
     pub(crate) fn nonces(&self) -> &[RunNonce] {
@@ -119,7 +114,7 @@ fn decode(payload: &[u8]) -> (Vec<RunNonce>, [Option<u64>; 2]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
+    use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 
     #[test]
     fn the_last_accepted_run_and_the_latest_tries_are_remembered() {
@@ -138,6 +133,18 @@ mod tests {
         assert_eq!(volume.scrubbed_ms(), Some(77));
         let known = volume.known_runs();
         assert_eq!((known.len(), known[0], known[NONCES_MAX - 1]), (NONCES_MAX, [1; 16], [19; 16]));
+    }
+
+    #[test]
+    fn the_first_run_is_remembered_after_a_power_loss() {
+        let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 20));
+        let (mut volume, _) = super::super::tests::opened(&disk);
+        volume.run_notes().announced([1; 16]);
+        volume.note_time(TIME_STEP_MS);
+        volume.run_jobs();
+        disk.power_loss(PowerLoss::LosesAllUnsynced);
+        let found = Registrations::open(&disk).unwrap();
+        assert_eq!((found.nonces(), found.reached_ms()), (&[[1; 16]][..], Some(TIME_STEP_MS)));
     }
 
     #[test]
