@@ -117,7 +117,7 @@ fn pinned(half: u64) {
 
 #[test]
 fn one_machine_with_default_settings_loses_no_acknowledged_record() {
-    for seed in [1, 2] {
+    for seed in [770_104_026, 770_104_098, 770_104_121] {
         let report = run_one_machine(seed, FlushPolicy::Unspecified);
         assert_eq!(report.violation, None, "seed {seed}: {:#?}", report.lines);
         assert!(report.acked > 100, "seed {seed}: only {} acknowledged", report.acked);

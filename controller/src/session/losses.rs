@@ -54,7 +54,9 @@ pub(super) fn cause(
             .then_some("its node lost power or a sync before all records were synced")?
     } else if found.log_end < committed_end || (found.lost_end && !found.cache_lost) {
         "the end of its log is missing"
-    } else if (*missed_the_last_run && differs.is_some()) || (sum_fell && !found.cache_lost) {
+    } else if *missed_the_last_run && differs.is_some() {
+        "its data directory is an old copy, or could not store the last start of its node"
+    } else if sum_fell && !found.cache_lost {
         "its data directory is an old copy, or has lost files"
     } else {
         return None;

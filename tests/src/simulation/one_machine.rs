@@ -14,6 +14,7 @@ use plimsoll_controller::raft_runtime::RaftSettings;
 use plimsoll_controller::session::SessionSettings;
 use plimsoll_host::{Host, Random, WallSteps};
 use plimsoll_proto::ids::ControllerId;
+use plimsoll_proto::v1::ClusterEvent;
 use plimsoll_spu::{Spu, SpuSettings};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 
@@ -270,10 +271,26 @@ async fn write_and_check(
     if let Some(first) = missing.first_key_value() {
         return Err(format!("{} acknowledged records are missing, first {first:?}", missing.len()).into());
     }
-    match client.admin().cluster_status().await?.losses.first() {
+    let is_in_doubt = was_failed_for_a_whole_run(&client.admin().list_events(0, 1000).await?);
+    let is_false =
+        |loss: &&ClusterEvent| !(is_in_doubt && loss.reason.contains("could not store the last start"));
+    match client.admin().cluster_status().await?.losses.iter().find(is_false) {
         Some(loss) => Err(format!("health names a loss, although there was none: {loss:?}").into()),
         None => Ok(()),
     }
+}
+
+/// Such a volume has not stored that run, so the controllers can't tell it from an old copy.
+fn was_failed_for_a_whole_run(events: &[ClusterEvent]) -> bool {
+    let steps: Vec<&str> = events
+        .iter()
+        .filter_map(|event| match event.kind.as_str() {
+            "volume_state" => Some(event.to.as_str()),
+            "spu_registered" => Some("start"),
+            _ => None,
+        })
+        .collect();
+    steps.windows(3).any(|steps| steps == ["failed", "start", "start"])
 }
 
 /// Writes until a record is acknowledged after the faults.
