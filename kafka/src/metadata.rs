@@ -138,7 +138,7 @@ fn one_topic(
     if let Some(known) = found.and_then(|topic| known_topic(image, advertised, topic, version)) {
         return known;
     }
-    let code = asked_name(wanted).map_or(Code::UnknownTopicId, |name| code_of_missing(name));
+    let code = asked_name(wanted).map_or(Code::UnknownTopicId, code_of_missing);
     let missing = MetadataResponseTopic::default()
         .with_error_code(code.code())
         .with_is_internal(asked_name(wanted) == Some(CONSUMER_OFFSETS))
