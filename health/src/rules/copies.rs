@@ -131,10 +131,10 @@ pub(super) fn lost(picture: &Picture<'_>, found: &mut Occurrences) {
     });
     let ends = picture.status.losses.iter().filter_map(|event| {
         // The reason of an election names only the step that led to it.
-        let cause = if event.to.is_empty() { event.reason.as_str() } else { "after an unclean election" };
+        let election = if event.to.is_empty() { "" } else { "after an unclean election: " };
         let detail = format!(
-            "spu {} may lack the last acknowledged records ({cause}); this finding ends after 24 hours",
-            event.spu_id
+            "spu {} may lack the last acknowledged records ({election}{}); this finding ends after 24 hours",
+            event.spu_id, event.reason
         );
         Some((partition(picture, &event.topic_id, event.partition)?, detail, event.time_ms))
     });
