@@ -64,7 +64,8 @@ fn the_level_rises_when_an_admin_asks_and_every_server_agrees() {
 
 #[test]
 fn a_new_cluster_is_refused_a_level_that_the_release_does_not_run_at() {
-    let (folder, [controller]) = (Folder::new("low-level"), free_addresses());
+    let folder = Folder::new("low-level");
+    let [controller] = free_addresses();
     let clock = Host::real().clock;
     for level in ["14", "17"] {
         let flags = ["--bootstrap", "--feature-level", level];

@@ -80,7 +80,8 @@ fn restart(cluster: &mut Cluster, damage: impl FnOnce(&Path)) {
 /// The topics that health names for lost records, without those of the system. Checks that each has its event.
 fn named_as_shorter(cluster: &Cluster) -> Vec<String> {
     let health = cluster.json(&["cluster", "health"]);
-    let findings = health["findings"].as_array().unwrap().iter().filter(|it| it["code"] == "RECORDS_LOST");
+    let findings =
+        health["findings"].as_array().unwrap().iter().filter(|finding| finding["code"] == "RECORDS_LOST");
     let members = findings.flat_map(|finding| finding["members"].as_array().unwrap());
     let names = members.map(|member| member["name"].as_str().unwrap().to_owned());
     let names: Vec<_> = names.filter(|name| !name.starts_with("__")).collect();

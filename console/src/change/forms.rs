@@ -120,7 +120,7 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
     let config = || {
         image
             .topic_by_name(topic)
-            .map(|it| it.shown_config().unwrap_or_default())
+            .map(|topic| topic.shown_config().unwrap_or_default())
             .ok_or_else(Problem::no_topic)
     };
     let hidden = |name: &str, value: &str| html! { input type="hidden" name=(name) value=(value); };

@@ -125,7 +125,8 @@ impl Admin for AdminService {
         let name = topics::name(&request.name)?;
         let state = &self.shared.read().await?.state;
         let (id, topic) = state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
-        let (topic, version) = (Some(topic.describe(id)), state.version().0);
+        let topic = Some(topic.describe(id));
+        let version = state.version().0;
         Ok(Response::new(v1::DescribeTopicResponse { topic, version }))
     }
 

@@ -334,7 +334,8 @@ fn a_single_replica_that_comes_back_shorter_gets_an_event_and_no_other_does() {
         (Ack, ENDS, &[lose_folder, |request| request.replicas.push(v1::ReplicaReport::unopened(&P0))], None),
     ];
     for (case, (flush, had, changes, expected)) in cases.into_iter().enumerate() {
-        let (cluster, mut request) = (alone(flush), request());
+        let cluster = alone(flush);
+        let mut request = request();
         changes.iter().for_each(|change| change(&mut request));
         let heard = Heard { incarnation: Incarnation(cluster.incarnation(1)), ..heard(had) };
         let found = doubts(&cluster.state, &request, Some(&heard)).losses;

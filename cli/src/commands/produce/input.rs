@@ -194,7 +194,8 @@ impl Input {
         self.line.clear();
         if let Err(error) = self.read_line().await {
             if error.kind() == std::io::ErrorKind::InvalidData {
-                let (line, byte) = (self.number + 1, self.line.len() + 1);
+                let line = self.number + 1;
+                let byte = self.line.len() + 1;
                 return Err(self.wrong(&format!("line {line}, byte {byte}: {error}")));
             }
             let why = format!("{}: {error}; {} lines were read before", self.name, self.number);

@@ -71,7 +71,8 @@ impl History {
                 let second =
                     v1::VolumeDeclared { volume_id: volume(spu + 10).to_bytes(), path: "/e".to_owned() };
                 run.volumes.extend((self.below(3) > 0).then_some(second));
-                let (log_end, cache_lost) = (self.below(5).into(), self.below(2) == 0);
+                let log_end = self.below(5).into();
+                let cache_lost = self.below(2) == 0;
                 run.replicas = vec![v1::ReplicaReport {
                     topic_id: TOPIC.to_bytes(),
                     log_end,
@@ -93,7 +94,8 @@ impl History {
                     awaits_recovery: true,
                     ..Default::default()
                 };
-                let (store, incarnation) = (Some(store), self.cluster.incarnation(1));
+                let store = Some(store);
+                let incarnation = self.cluster.incarnation(1);
                 let request =
                     v1::ChangeRemoteRequest { spu_id: 1, incarnation, store, claim, ..Default::default() };
                 return Some(Change::ChangeRemote(request));
@@ -153,13 +155,15 @@ impl History {
     }
 
     fn of_the_topic(&mut self) -> Option<Change> {
-        let (partition, topic_id) = (self.cluster.p().clone(), TOPIC.to_bytes());
+        let partition = self.cluster.p().clone();
+        let topic_id = TOPIC.to_bytes();
         let partition_epoch = partition.partition_epoch.0;
         let count = self.below(NODES) + 1;
         Some(match self.below(24) {
             0..=9 => {
                 let leader = partition.leader_spu()?;
-                let members = partition.replicas.iter().filter(|it| it.spu == leader || self.below(5) > 0);
+                let members =
+                    partition.replicas.iter().filter(|replica| replica.spu == leader || self.below(5) > 0);
                 let members: Vec<u32> = members.map(|replica| replica.spu.0).collect();
                 Change::SetInSync(self.cluster.in_sync(&members))
             }
@@ -191,7 +195,8 @@ impl History {
 
     fn apply(&mut self, change: Change) {
         self.cluster.index += 1;
-        let (index, rules) = (self.cluster.index, rules_of(FeatureLevel::from_wire(self.level)));
+        let index = self.cluster.index;
+        let rules = rules_of(FeatureLevel::from_wire(self.level));
         let entry = v1::Entry { rules, time_ms: index * 1000, change: Some(change), ..Default::default() };
         self.cluster.state.apply(index, &entry);
     }

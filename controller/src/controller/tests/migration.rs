@@ -64,7 +64,8 @@ async fn start(
     let starts = (1..).zip(journals).zip(listeners).map(|((id, journal), listener)| {
         let store = MemoryStore::default();
         store.set_full(true);
-        let (identity, journal) = (Box::<MemoryIdentity>::default(), Box::new(journal.clone()));
+        let identity = Box::<MemoryIdentity>::default();
+        let journal = Box::new(journal.clone());
         let parts = Stores { identity, journal, store: Box::new(store), disk: None };
         let raft = RaftSettings::new(ControllerId(id), peers.clone());
         Controller::start_with(host.clone(), raft, SessionSettings::default(), parts, listener)
