@@ -238,9 +238,8 @@ impl ActiveSegment {
         if need <= self.allocated_end {
             return Ok(());
         }
-        self.adapt_step(room.now);
         let roll_at = whole_blocks(room.segment_bytes).max(need);
-        let ahead = self.step.min(room.extra_max).min(roll_at - need) / BLOCK_BYTES * BLOCK_BYTES;
+        let ahead = self.next_step(room).min(roll_at - need) / BLOCK_BYTES * BLOCK_BYTES;
         let from = self.allocated_end;
         let mut result = file.allocate(from, need + ahead - from);
         let mut end = need + ahead;
@@ -274,10 +273,7 @@ impl ActiveSegment {
         if wish <= self.allocated_end {
             return Ok(());
         }
-        let ahead = room.map_or(0, |room| {
-            self.adapt_step(room.now);
-            self.step.min(room.extra_max) / BLOCK_BYTES * BLOCK_BYTES
-        });
+        let ahead = room.map_or(0, |room| self.next_step(room) / BLOCK_BYTES * BLOCK_BYTES);
         let from = self.allocated_end;
         match file.allocate(from, wish + ahead - from) {
             Ok(()) => self.allocated_end = wish + ahead,
@@ -296,14 +292,18 @@ impl ActiveSegment {
         }
     }
 
-    fn adapt_step(&mut self, now: Duration) {
-        let lasted = now.saturating_sub(self.last_step_at);
+    /// Returns the bytes to allocate ahead.
+    fn next_step(&mut self, room: &Room) -> u64 {
+        let lasted = room.now.saturating_sub(self.last_step_at);
         if lasted < STEP_LASTS {
             self.step = (self.step * 2).min(STEP_BYTES_MAX);
         } else if lasted > STEP_LASTS * 10 {
-            self.step = (self.step / 2).max(STEP_BYTES_MIN);
+            self.step /= 2;
         }
-        self.last_step_at = now;
+        // A step that is not granted in full is used up early, which says nothing about the rate.
+        self.step = self.step.min(room.extra_max).max(STEP_BYTES_MIN);
+        self.last_step_at = room.now;
+        self.step.min(room.extra_max)
     }
 
     /// Frees the blocks behind the data. Needs no space.
@@ -480,6 +480,19 @@ mod tests {
     use super::*;
     use crate::fs::faulty::{Fault, FaultKind, FaultyDisk, Then};
     use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
+
+    #[test]
+    fn the_step_does_not_grow_while_no_preallocation_is_allowed() {
+        let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 30));
+        let mut segment = ActiveSegment::create(&disk, "", Offset::ZERO, 0).unwrap();
+        let file = segment.file(&disk, "").unwrap();
+        let short = Room { now: Duration::ZERO, extra_max: 0, segment_bytes: STEP_BYTES_MAX };
+        for blocks in 1..20 {
+            segment.reserve(&*file, blocks * BLOCK_BYTES, &short).unwrap();
+        }
+        segment.reserve(&*file, 20 * BLOCK_BYTES, &Room { extra_max: u64::MAX, ..short }).unwrap();
+        assert_eq!(segment.disk_bytes(), 20 * BLOCK_BYTES + 2 * STEP_BYTES_MIN);
+    }
 
     #[test]
     fn a_failed_write_is_cut_at_once_or_before_the_next_one() {
