@@ -12,7 +12,7 @@ use crate::space::SegmentFacts;
 /// Whole segments, and whole logs.
 impl PartitionLog {
     /// Moves the log start to `to` because of the decision `by`, and removes the segments below it. Returns
-    /// the number of bytes freed.
+    /// the number of bytes freed. If `to` lies within a segment, a [cut](super::head) frees the rest soon.
     ///
     /// The high watermark moves along, because a leader trims only committed records. If `to` lies beyond the
     /// log end, the log restarts empty at `to`. The log start never moves back.
@@ -231,8 +231,11 @@ impl PartitionLog {
     /// Takes the result of a search. Returns the end of the oldest segment if the search has found batches to delete,
     /// and the segment still has them at that place.
     pub(crate) fn end_search(&mut self, search: &HeadSearch) -> Option<Offset> {
-        let Self { segments, settings, head, high_watermark, .. } = self;
-        head.end_search(Overrun { segments, settings, high_watermark: *high_watermark }, search)
+        let Self { segments, settings, head, log_start, high_watermark, .. } = self;
+        head.end_search(
+            Overrun { segments, settings, log_start: *log_start, high_watermark: *high_watermark },
+            search,
+        )
     }
 
     /// Deletes the batches that a search has found, after [`Self::end_search`]. Some batches of the segment must stay.

@@ -1,7 +1,8 @@
 //! Deletes the first batches of the oldest segment, sealed or active, and frees their blocks.
 //!
 //! Segments are small beside the size limit of their log, so most deletions take whole segments. A [`Cut`] is for the
-//! rest: the limit was lowered, an earlier version wrote the segment, or room is short. It needs no block and no inode.
+//! rest: the limit was lowered, an earlier version wrote the segment, room is short, or a trim has moved the log start into the
+//! segment. It needs no block and no inode.
 //!
 //! 1. A [`HeadSearch`] finds the first batch that stays. It reads, so a job does it.
 //! 2. The log moves its start there, and notes the cut in its checkpoint.
@@ -20,7 +21,10 @@ use crate::segment::{
 };
 use crate::space::reclaim::{Deletion, ReclaimReason, SegmentFacts};
 
-/// The cut that the size limit asks for.
+/// As the position of a [`WantedCut`]: only the log start ends the search.
+const AT_LOG_START: u64 = u64::MAX;
+
+/// The cut that the size limit or the log start asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct WantedCut {
     from: Cut,
@@ -43,6 +47,8 @@ pub(crate) struct HeadSearch {
     /// Records from this offset on stay.
     bound: Offset,
     found: Cut,
+    /// False until it has run without an error.
+    is_complete: bool,
 }
 
 impl HeadSearch {
@@ -64,6 +70,7 @@ impl HeadSearch {
             aim: WantedCut { from, position: from.position + bytes, fit: Fit::Within, deletable_end: bound },
             bound,
             found: from,
+            is_complete: false,
         }
     }
 
@@ -118,6 +125,7 @@ impl HeadSearch {
         if at.offset <= self.bound && (at.position <= position || fit == Fit::Within) {
             self.found = Cut { offset: at.offset, position: at.position, ..from };
         }
+        self.is_complete = true;
         Ok(())
     }
 
@@ -140,11 +148,13 @@ pub(super) struct Head {
     must_free: bool,
     /// The last search found nothing to delete. It is not repeated while the log stays the same.
     fruitless: Option<WantedCut>,
+    /// No whole batch is left before this log start.
+    bare_start: Offset,
 }
 
 impl Head {
     /// The state after a cut. Also that after a start: the last run may have ended between the checkpoint and the freeing.
-    pub(super) const UNFREED: Self = Self { must_free: true, fruitless: None };
+    pub(super) const UNFREED: Self = Self { must_free: true, fruitless: None, bare_start: Offset::ZERO };
 
     pub(super) fn must_free(&self) -> bool {
         self.must_free
@@ -160,13 +170,17 @@ impl Head {
 
     fn aim(&self, log: Overrun<'_>, fit: Fit) -> Option<WantedCut> {
         let segments = log.segments;
-        let deletable_end = log.deletable_end();
-        let bytes = log.bytes_to_cut(fit).filter(|bytes| *bytes == log.surplus_bytes())?;
-        let from = segments.cut_of(segments.first_file()?.0);
-        let aim = WantedCut { from, position: from.position + bytes, fit, deletable_end };
+        let (base, end, _) = segments.first_file()?;
+        let from = segments.cut_of(base);
+        let aim = if from.offset.max(self.bare_start) < log.log_start && log.log_start < end {
+            WantedCut { from, position: AT_LOG_START, fit, deletable_end: log.log_start }
+        } else {
+            let bytes = log.bytes_to_cut(fit).filter(|bytes| *bytes == log.surplus_bytes())?;
+            WantedCut { from, position: from.position + bytes, fit, deletable_end: log.deletable_end() }
+        };
         // A repair may be writing the file, or may have put it before the segment that has the log's one cut.
         let is_repaired = segments.growing().is_some() || segments.cut().is_some_and(|cut| cut != from);
-        (!is_repaired && from.offset < deletable_end && self.fruitless != Some(aim)).then_some(aim)
+        (!is_repaired && from.offset < aim.deletable_end && self.fruitless != Some(aim)).then_some(aim)
     }
 
     pub(super) fn wants_cut(&self, log: Overrun<'_>, fit: Fit) -> bool {
@@ -188,14 +202,19 @@ impl Head {
             holes: segments.holes().clone(),
             size: segments.first_file()?.2,
             aim,
-            bound: replicated_to.map_or(aim.deletable_end, |end| end.min(aim.deletable_end)),
+            bound: replicated_to
+                .map_or(aim.deletable_end, |end| end.max(log.log_start).min(aim.deletable_end)),
             found: aim.from,
+            is_complete: false,
         })
     }
 
     pub(super) fn end_search(&mut self, log: Overrun<'_>, search: &HeadSearch) -> Option<Offset> {
         if search.found == search.aim.from {
             self.fruitless = Some(search.aim);
+            if search.is_complete && search.aim.position == AT_LOG_START {
+                self.bare_start = search.bound;
+            }
             return None;
         }
         let (base, end, _) = log.segments.first_file()?;
@@ -203,6 +222,7 @@ impl Head {
             log.segments.cuts().count() == search.cuts && log.segments.cut_of(base) == search.aim.from;
         // The limit may have been raised meanwhile, or a group may have gone back.
         let is_wanted = search.aim.from.position + log.surplus_bytes() >= search.aim.position;
-        (is_same && is_wanted && search.found.offset <= end.min(log.deletable_end())).then_some(end)
+        let deletable_end = if is_wanted { log.deletable_end().max(log.log_start) } else { log.log_start };
+        (is_same && search.found.offset <= end.min(deletable_end)).then_some(end)
     }
 }

@@ -21,6 +21,7 @@ pub(crate) enum Fit {
 pub(crate) struct Overrun<'a> {
     pub(super) segments: &'a Segments,
     pub(super) settings: &'a LogSettings,
+    pub(super) log_start: Offset,
     /// End of the committed records. The limits also apply to those of open transactions.
     pub(super) high_watermark: Offset,
 }

@@ -247,7 +247,12 @@ impl PartitionLog {
     }
 
     pub(crate) fn overrun(&self) -> Overrun<'_> {
-        Overrun { segments: &self.segments, settings: &self.settings, high_watermark: self.high_watermark }
+        Overrun {
+            segments: &self.segments,
+            settings: &self.settings,
+            log_start: self.log_start,
+            high_watermark: self.high_watermark,
+        }
     }
 
     pub(crate) fn cleaning(&self) -> &CleaningState {

@@ -1,4 +1,4 @@
-//! Cuts the segments that lie partly beyond a size limit.
+//! Cuts the segments that lie partly beyond a size limit, or partly before the log start.
 
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId};
@@ -31,7 +31,7 @@ struct Waiting {
 }
 
 impl Cuts {
-    /// Begins the cuts that size limits ask for, the largest first. Frees the blocks of earlier cuts.
+    /// Begins the cuts that are due, the largest first. Frees the blocks of earlier cuts.
     pub(super) fn run(
         &mut self,
         logs: &mut Logs,
@@ -118,8 +118,11 @@ fn cut(logs: &mut Logs, search: &HeadSearch, cx: &mut Context) {
     if deletion.end_offset == segment_end {
         delete_segments(logs, &[deletion], None, cx);
     } else {
+        // The trim has reported the records before the log start.
+        if deletion.end_offset > entry.log().offsets().log_start() {
+            cx.events.push(reclaimed(&deletion));
+        }
         let cut = logs.with(&partition, cx, |log, env| log.cut_head(env, search));
-        cx.events.push(reclaimed(&deletion));
         if let Some(Err(error)) = cut {
             cx.failed(&error);
         }

@@ -13,7 +13,7 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::inspect::find_logs;
 use crate::log::LogSettings;
 use crate::scrub::{Scrubbed, SegmentScrub};
-use crate::volume::{Driver, JobOrder, ReplicaGuard, ReplicaGuards};
+use crate::volume::{Driver, JobKind, JobOrder, ReplicaGuard, ReplicaGuards};
 
 const LIMIT: u64 = 100_000;
 const RECORD: usize = 10_000;
@@ -226,4 +226,42 @@ fn a_power_loss_may_take_the_unsynced_rest_of_a_cut_segment() {
             assert!(records > start, "seed {seed}");
         }
     }
+}
+
+#[test]
+fn a_trim_into_a_segment_frees_its_blocks_at_no_bytes_and_no_inodes() {
+    // The trim ends in the active segment, in a sealed one, and in the only one.
+    for (records, to) in [(180, 170), (180, 95), (90, 80)] {
+        let mut worker = filled(2, records);
+        let kept_bytes = (u64::from(records) - to) * batch_of(1, RECORD).size();
+        worker.ticks(1);
+        worker.disk.set_greedy(true);
+        worker.ticks(5);
+        worker.volume.delete_records(&partition(0), offset(to)).unwrap();
+        // A follower learns the new start from its leader.
+        worker.volume.trim_head(&partition(1), offset(to)).unwrap();
+        worker.ticks(4);
+        assert_eq!([worker.log(0).bytes, worker.log(1).bytes], [kept_bytes; 2], "{to} of {records}");
+        let Worker { disk, volume, now, .. } = worker;
+        volume.close(ms_at(now)).unwrap();
+        disk.set_greedy(false);
+        disk.release();
+        assert!(32 * MIB - disk.available_bytes() < 2 * kept_bytes + 600_000, "the blocks are free");
+        let mut worker = Worker::start(&disk, now, 2, &LogSettings::default());
+        assert_eq!(worker.log(0).log_start, offset(to));
+        assert_whole(&disk, &mut worker.volume, "after a restart");
+    }
+}
+
+#[test]
+fn a_trim_into_a_batch_keeps_that_batch_and_is_not_searched_for_ever() {
+    let mut worker = Worker::start(&disk(), TICK, 1, &LogSettings::default());
+    let batch = batch_of(10, 1000);
+    (0..20).for_each(|_| worker.produce(0, &batch).unwrap());
+    worker.volume.delete_records(&partition(0), offset(155)).unwrap();
+    worker.ticks(6);
+    assert_eq!((worker.log(0).log_start, worker.log(0).bytes), (offset(155), 5 * batch.size()));
+    worker.now += Duration::from_secs(600);
+    worker.volume.tick(worker.now, ms_at(worker.now), &ReplicaGuards::new());
+    assert!(worker.volume.take_jobs().iter().all(|job| job.kind() != JobKind::Remove));
 }
