@@ -41,7 +41,7 @@ pub struct SegmentFacts {
     pub base_offset: Offset,
     /// Offset after the last record. Equal to `base_offset` if the segment is empty.
     pub end_offset: Offset,
-    /// Bytes that its deletion frees: allocated blocks, including its indexes.
+    /// Bytes that its deletion gains: the blocks of its batches and indexes. Unused blocks count as free already.
     pub bytes: u64,
     /// Bytes of its batches. Only they count towards the size limit.
     pub record_bytes: u64,

@@ -180,7 +180,7 @@ impl Segments {
         let sealed = self.sealed.iter().map(move |s| SegmentFacts {
             base_offset: s.base_offset,
             end_offset: s.end_offset,
-            bytes: s.disk_bytes(),
+            bytes: s.disk_bytes().saturating_sub(s.unused_bytes),
             record_bytes: s.size_bytes,
             last_append_age: age(s.last_append_ms),
             sealed: true,
@@ -188,7 +188,7 @@ impl Segments {
         let active = SegmentFacts {
             base_offset: self.active.base_offset,
             end_offset: if self.active.size == 0 { self.active.base_offset } else { self.active.end_offset },
-            bytes: self.active.disk_bytes(),
+            bytes: self.active.disk_bytes() - self.active.preallocated(),
             record_bytes: self.active.size,
             last_append_age: age(self.active.last_append_ms),
             sealed: false,

@@ -38,14 +38,12 @@ pub(crate) fn trim_for(
     if !guard.leads || age < log.settings().min_retention || to <= start {
         return;
     }
-    let whole = log.segments().sealed().iter().take_while(|segment| segment.end_offset <= to);
-    let active =
-        if to == log.segments().active().end_offset { log.segments().active().disk_bytes() } else { 0 };
+    let whole = log.segments().facts(cx.time.ms()).take_while(|segment| segment.end_offset <= to);
     let deletion = Deletion {
         partition: *partition,
         base_offset: start,
         end_offset: to,
-        bytes: whole.map(|segment| segment.disk_bytes()).sum::<u64>() + active,
+        bytes: whole.map(|segment| segment.bytes).sum(),
         reason: ReclaimReason::Pressure,
     };
     if delete_segments(logs, &[deletion], None, cx) > 0 && cx.space.pending_bytes() == 0 {
@@ -85,7 +83,6 @@ pub(super) fn leave_to_leaders(
 pub(super) fn is_worth_asking(planned_bytes: u64, logs: &Logs, cx: &Context) -> bool {
     let view = cx.space.view();
     let free = view.facts.free_bytes.saturating_add(cx.space.pending_bytes()).saturating_add(planned_bytes);
-    let stays_full =
-        view.level == DiskLevel::ReadOnly && free < cx.space.marks().bytes(DiskLevel::ReadOnly).exit;
+    let stays_full = view.level == DiskLevel::ReadOnly && free < view.recovery_bytes;
     !stays_full && !logs.entries().any(|entry| entry.is_lent() && entry.is_being_trimmed())
 }

@@ -13,7 +13,6 @@ use super::facts_under;
 use super::followers::is_worth_asking;
 use crate::fs::SharedDisk;
 use crate::log::{HeadSearch, LogSettings};
-use crate::segment::{BLOCK_BYTES, whole_blocks};
 use crate::space::{ReplicaFacts, SegmentFacts, Want, reclaim};
 use crate::volume::ReplicaGuards;
 use crate::volume::context::Context;
@@ -137,11 +136,9 @@ fn present_want(cx: &Context) -> Want {
     if is_pressed { view.facts.lacking(cx.space.marks()) } else { Want::default() }
 }
 
-/// Lifts the holds that can end by themselves at any moment, and counts only the room that a deletion surely gains.
+/// Lifts the holds that can end by themselves at any moment.
 fn assume_the_worst(facts: &mut ReplicaFacts) {
     for segment in &mut facts.segments {
-        // The batches and two indexes. Unused blocks count as free already, so pressure would trim on for them.
-        segment.bytes = segment.bytes.min(whole_blocks(segment.record_bytes) + 2 * BLOCK_BYTES);
         segment.last_append_age = segment.last_append_age.saturating_add(RetentionPreview::AHEAD);
         facts.high_watermark = facts.high_watermark.max(segment.end_offset);
         if !facts.ages_trusted {
@@ -164,46 +161,4 @@ fn pending_cut(facts: &ReplicaFacts, kept_from: Offset, entry: &Entry) -> Option
     let has_read = |segment: &&SegmentFacts| unread_from.is_none_or(|unread| segment.base_offset < unread);
     let segment = *kept().next().filter(|_| surplus > 0).filter(has_read)?;
     Some(PendingCut { search: entry.log().suppose_search(&segment, surplus), segment, unread_from })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::space::holds::Shrinking;
-    use crate::space::reclaim::Pressure;
-
-    const KIB: u64 = 1024;
-
-    #[test]
-    fn unused_blocks_of_a_segment_spare_no_further_segment() {
-        let offset = |number| Offset::new(number).unwrap();
-        let segment = |number: u64| SegmentFacts {
-            base_offset: offset(number),
-            end_offset: offset(number + 1),
-            bytes: 1032 * KIB,
-            record_bytes: 900 * KIB,
-            last_append_age: Duration::MAX,
-            sealed: number < 3,
-        };
-        let mut facts = ReplicaFacts {
-            partition: PartitionId { topic_id: TopicId([1; 16]), index: 0 },
-            leads: true,
-            log_start: Offset::ZERO,
-            high_watermark: offset(4),
-            replicated_to: None,
-            group_floor: None,
-            ages_trusted: true,
-            retention_age_max: None,
-            retention_bytes_max: None,
-            unread_from: None,
-            pressure: Pressure::Trim { min_retention: Duration::ZERO, past_active_groups: true },
-            shrinking: Shrinking::None,
-            segments: (0..4).map(segment).collect(),
-        };
-        assume_the_worst(&mut facts);
-        for (bytes, start) in [(908 * KIB, 1), (909 * KIB, 2)] {
-            let starts = planned_starts(std::slice::from_ref(&facts), Want { bytes, inodes: 0 });
-            assert_eq!(starts[&facts.partition], offset(start));
-        }
-    }
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::worker::*;
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
-use crate::log::LogSettings;
+use crate::log::{LogSettings, OnPressure};
+use crate::space::Want;
+use crate::volume::ReplicaGuard;
 
 const CAPACITY: u64 = 96 * MIB;
 
@@ -58,4 +60,16 @@ fn an_append_gets_the_unused_blocks_of_other_logs_when_another_program_has_taken
     assert_eq!(worker.produce(0, &batch), Ok(()));
     assert!(worker.volume.level().level < plimsoll_proto::disk::DiskLevel::ReadOnly);
     assert_eq!(read_all(&mut worker.volume, &partition(0), None).len(), 1);
+}
+
+#[test]
+fn a_plan_does_not_count_unused_blocks_as_gained() {
+    let (mut worker, batch) = (start(1), batch_of(1, 900_000));
+    (0..29).for_each(|_| worker.produce(0, &batch).unwrap());
+    worker.configure(&LogSettings { on_pressure: OnPressure::Trim, ..LogSettings::default() });
+    let log = worker.log(0);
+    assert!(log.preallocated_bytes > 2 * MIB, "{log:?}");
+    let guards = [(partition(0), ReplicaGuard { leads: true, ..ReplicaGuard::default() })].into();
+    let plan = worker.volume.reclaim_plan(Want { bytes: CAPACITY, inodes: 0 }, &guards);
+    assert!((log.bytes..log.bytes + MIB / 4).contains(&plan.bytes), "{} of {log:?}", plan.bytes);
 }
