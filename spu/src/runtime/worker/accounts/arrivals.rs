@@ -41,11 +41,6 @@ pub(crate) fn fitting_batches(
     Some(if is_full { batches } else { first_batches(batches, space(&logs.volume).copy_bytes_max()) })
 }
 
-/// False for the new replica of a move that can wait. Such a move is cancelled if its target is short of room.
-pub(super) fn may_ask_for_trims(logs: &LocalLogs, partition: &PartitionId) -> bool {
-    !is_arriving(logs, partition) || may_trim_for(&logs.context.image(), partition)
-}
-
 /// True if the move of this partition is a rebuild, a drain, or ends an outage. The planner has the same rule.
 pub(crate) fn may_trim_for(image: &MetadataImage, partition: &PartitionId) -> bool {
     let Some(moving) = image.partition(partition).and_then(|info| info.reassignment.as_ref()) else {

@@ -4,7 +4,6 @@ use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_storage::volume::{ReplicaGuard, ReplicaGuards};
 
-use super::arrivals::may_ask_for_trims;
 use super::spill::Spill;
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::replica::Role;
@@ -37,7 +36,10 @@ pub(crate) fn guard(logs: &LocalLogs, spill: &Spill) -> impl Fn(&PartitionId, &R
             },
             Role::Follows(follower) => ReplicaGuard {
                 asks_leader: follower.stopped.is_none()
-                    && may_ask_for_trims(logs, partition)
+                    && logs
+                        .replicas
+                        .get(partition)
+                        .is_none_or(|replica| !replica.settings.stops_before_reclaim)
                     && follower.trim.is_none_or(|request| !request.is_overdue(now)),
                 group_floor,
                 ..ReplicaGuard::default()
