@@ -32,6 +32,8 @@ pub struct Plan {
     pub inodes: u64,
     /// Wanted space that can't be freed, because nothing more may be deleted.
     pub missing_bytes: u64,
+    /// What ends the level read-only, such as "takes records again with 2GiB more".
+    pub recovery: Option<String>,
     pub logs: Vec<Log>,
     /// Estimate of the bytes that cleaning would free. `bytes` does not include them.
     pub cleanable_bytes: u64,
@@ -216,6 +218,7 @@ impl Plan {
             bytes: plan.bytes,
             inodes: plan.inodes,
             missing_bytes: plan.missing_bytes,
+            recovery: Some(plan.recovery).filter(|words| !words.is_empty()),
             logs: logs.collect(),
             cleanable_bytes: cleanings.iter().map(|log| log.cleaning.cleanable_bytes).sum(),
             cleanings,

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use plimsoll_client::{Client, NodeError, OnPressure, TopicConfig, TopicId, TopicInfo};
+use plimsoll_health::held::HELPFUL_PART;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::settings::TopicSetting;
 use plimsoll_proto::settings::table::{ON_PRESSURE, RETENTION_BYTES};
-use plimsoll_proto::v1::{HeldSpace, PlanRetentionRequest, SpaceHold};
+use plimsoll_proto::v1::{HeldSpace, PlanReclaimResponse, PlanRetentionRequest, SpaceHold};
 use serde::Serialize;
 
 use crate::reclaim::Chosen;
@@ -67,6 +68,7 @@ pub async fn find(client: &Client, volume: &Chosen) -> Result<Vec<Remedy>, NodeE
     let node = client.node(volume.spu);
     let state = node.plan_reclaim(volume.volume_id.clone(), 0).await?;
     let worth = (state.used_bytes.saturating_add(state.free_bytes) / WORTH_PART).max(1);
+    let worth = worth.max(state.recovery_missing_bytes / HELPFUL_PART);
 
     let target_mib = state.free_bytes.saturating_add(state.capacity_bytes / RECLAIM_PART).div_ceil(MIB);
     let plan = node.plan_reclaim(volume.volume_id.clone(), target_mib.saturating_mul(MIB)).await?;
@@ -89,6 +91,12 @@ pub async fn find(client: &Client, volume: &Chosen) -> Result<Vec<Remedy>, NodeE
     }
     remedies.retain(|remedy| remedy.frees_bytes >= worth);
     Ok(remedies)
+}
+
+/// The command that lets a read-only volume take records for a while, if there is one. It frees nothing itself.
+pub fn borrow(volume: &Chosen, plan: &PlanReclaimResponse) -> Option<Typed> {
+    let command = Typed::new("disk borrow", &[]).flag("--spu", volume.spu).flag("--volume", &volume.path);
+    (plan.recovery_borrow_bytes > 0).then(|| command.flag("--bytes", plan.recovery_borrow_bytes))
 }
 
 /// The topics with the most held bytes first, each with its largest hold.

@@ -56,6 +56,8 @@ pub struct Volume {
     pub borrowed_bytes: u64,
     pub borrow_ms: Option<u64>,
     pub reclaim_missing_bytes: u64,
+    /// What ends the level read-only, such as "takes records again with 2GiB more".
+    pub recovery: Option<String>,
     /// Ids of the topics that fill the volume. It refuses their records, and takes those of the others.
     pub refused_topic_ids: Vec<String>,
     pub since_ms: u64,
@@ -141,6 +143,7 @@ fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Op
         borrowed_bytes: facts.borrowed_bytes,
         borrow_ms: some(facts.borrow_ms),
         reclaim_missing_bytes: facts.reclaim_missing_bytes,
+        recovery: text(&facts.recovery),
         refused_topic_ids: facts.runaways.iter().map(|runaway| words::hex(&runaway.topic_id)).collect(),
         since_ms: facts.since_ms,
         marks: Marks {
@@ -243,6 +246,7 @@ pub fn why(volume: &Volume) -> String {
         (None, Some(cause)) => parts.push(cause.to_owned()),
         (None, None) => {}
     }
+    parts.extend(volume.recovery.clone());
     let short = matches!(volume.level, Some("reclaim" | "throttle" | "read-only"));
     if let Some(bytes) =
         volume.others_bytes.filter(|bytes| short && *bytes > volume.capacity_bytes / VolumeFacts::OTHERS_PART)

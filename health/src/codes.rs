@@ -172,7 +172,7 @@ codes! {
     DiskFull "DISK_FULL" Critical
         cause "A volume has less free space than its read-only mark, or a write failed with ENOSPC."
         effect "It refuses new records with DISK_FULL. Reads, deletions and control still work. If a partition has an in-sync copy on another node, that node leads it."
-        remedy "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
+        remedy "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The finding names the missing amount. With that much more, the volume recovers automatically within 2 s."
         next "plimsoll disk plan --spu SPU"
         follows [TopicFillsDisk]
         alert page(30, Per::Volume, Source::Entry);

@@ -126,7 +126,11 @@ pub fn shortfall(shortfall: &Shortfall) -> String {
         format!("{} replicas", shortfall.replicas)
     };
     let work = if shortfall.cause() == MoveCause::Rebuild { "rebuild" } else { "drain" };
-    let room = format!("{} of room are missing", ByteSize(shortfall.missing_bytes));
+    let room = match (ByteSize::at_least(shortfall.missing_bytes), shortfall.missing_where.as_str()) {
+        (ByteSize(0), _) => "`plimsoll partition moves` tells why".to_owned(),
+        (size, "") => format!("{size} of room are missing"),
+        (size, places) => format!("{size} of room are missing ({places})"),
+    };
     let missing = match shortfall.replicas_without_node {
         0 => room,
         without_node if without_node == shortfall.replicas => "another node is missing".to_owned(),

@@ -92,6 +92,15 @@ impl FromStr for Span {
     }
 }
 
+impl ByteSize {
+    /// A size that prints as at least `bytes`. Use it for an amount that somebody must provide, because printing rounds down.
+    pub fn at_least(bytes: u64) -> Self {
+        let unit = 1u128 << (bytes.max(1).ilog2() / 10 * 10).min(40);
+        let tenths = (u128::from(bytes) * 10).div_ceil(unit);
+        Self(u64::try_from((tenths * unit).div_ceil(10)).unwrap_or(u64::MAX))
+    }
+}
+
 impl fmt::Display for ByteSize {
     /// The largest binary unit with at most one digit after the point.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -127,6 +136,17 @@ impl fmt::Display for Span {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_amount_to_provide_is_rounded_up() {
+        for (bytes, text) in
+            [(0, "0B"), (1023, "1023B"), (1025, "1.1KiB"), (2 << 30, "2GiB"), ((2 << 30) - 1, "2GiB")]
+        {
+            assert_eq!(ByteSize::at_least(bytes).to_string(), text);
+            assert!(text.parse::<ByteSize>().unwrap().0 >= bytes);
+        }
+        assert_eq!(ByteSize::at_least(u64::MAX), ByteSize(u64::MAX));
+    }
 
     #[test]
     fn sizes() {

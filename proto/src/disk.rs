@@ -67,6 +67,16 @@ impl v1::VolumeFacts {
         self.replicas_damaged.saturating_sub(saturate::<u32>(whole))
     }
 
+    /// Free bytes at which the level reclaim ends.
+    pub fn reclaim_exit(&self) -> u64 {
+        if self.reclaim_exit_bytes > 0 {
+            return self.reclaim_exit_bytes;
+        }
+        // On a node of version 0.3, all levels end at the same distance above their marks.
+        let distance = self.read_only_exit_bytes.saturating_sub(self.read_only_enter_bytes);
+        self.reclaim_enter_bytes.saturating_add(distance)
+    }
+
     /// Space that other files take. Not known during a drill, because the free bytes are not real then.
     pub fn others_bytes(&self) -> Option<u64> {
         let is_known = self.capacity_bytes > 0 && !self.unknown && self.drill_ms == 0;

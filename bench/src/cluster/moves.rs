@@ -51,10 +51,9 @@ async fn with_records(bytes: u64) -> Result<TestCluster> {
 /// For each node: its used bytes, and those that must leave until it is above its level reclaim.
 async fn used_and_lacking(client: &Client) -> Result<Vec<(u64, u64)>> {
     let volumes = client.admin().cluster_status().await?.spus.into_iter().flat_map(|spu| spu.volumes);
-    let floor = |it: &plimsoll_client::VolumeFacts| {
-        it.reclaim_enter_bytes + it.read_only_exit_bytes - it.read_only_enter_bytes
-    };
-    Ok(volumes.map(|it| (it.used_bytes, floor(&it).saturating_sub(it.free_bytes))).collect())
+    Ok(volumes
+        .map(|facts| (facts.used_bytes, facts.reclaim_exit().saturating_sub(facts.free_bytes)))
+        .collect())
 }
 
 /// Returns the seconds until a partition takes a record, and the moved bytes divided by those that the volumes lacked.

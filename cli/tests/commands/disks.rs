@@ -47,6 +47,37 @@ fn a_mark_that_is_lent_comes_back_by_itself() {
 }
 
 #[test]
+fn a_full_disk_tells_everywhere_what_is_missing_and_the_offered_borrow_ends_the_refusal() {
+    let mut cluster = Cluster::start("lent-full");
+    assert_eq!(cluster.ask(&["topic", "create", "t"]).0, 0);
+    // The mark is at 12.8 MiB. The topic passes it while it is lowered.
+    let borrow = |bytes| cluster.json(&["disk", "borrow", "--spu", "1", "--bytes", bytes]);
+    borrow("10MiB");
+    let free = || cluster.json(&["disk", "plan"])["volumes"][0]["free_bytes"].as_u64().expect("a number");
+    let record = "x".repeat(256 << 10) + "\n";
+    while let Some(surplus) = free().checked_sub(12 << 20) {
+        let records = usize::try_from(surplus >> 20).expect("few") + 1;
+        let (code, err) = cluster.produce(&["t"], record.repeat(records).as_bytes());
+        assert_eq!(code, 0, "{err}");
+    }
+    borrow("0");
+    cluster.wait(&["disk"], |disks| level(disks) == "read-only");
+    cluster.wait(&["cluster", "health"], |health| health.to_string().contains("takes records again with"));
+
+    let write = || cluster.produce(&["t", "--on-full", "fail"], b"x\n");
+    let plan = cluster.ask(&["disk", "plan"]).1;
+    for told in [&write().1, &cluster.ask(&["disk"]).1, &plan] {
+        assert!(told.contains("takes records again with "), "{told}");
+    }
+    let offer = plan.lines().find(|line| line.starts_with("  plimsoll disk borrow")).expect(&plan);
+    let offer: Vec<_> = offer.split_whitespace().skip(1).take_while(|word| *word != "--controller").collect();
+    cluster.json(&offer);
+    cluster.wait(&["disk"], |disks| level(disks) == "throttle");
+    assert!(cluster.json(&["disk", "plan"])["volumes"][0]["borrow"].is_null());
+    terminate(&mut cluster.server);
+}
+
+#[test]
 fn groups_that_are_behind_are_listed_with_what_they_lose() {
     let mut cluster = Cluster::start("disk-groups");
     assert_eq!(cluster.ask(&["topic", "create", "t", "--retention", "1h"]).0, 0);

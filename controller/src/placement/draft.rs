@@ -78,12 +78,12 @@ pub struct Step {
 }
 
 /// Replicas that should leave a node, and that no volume can take.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Shortfall {
     /// Their number.
     pub replicas: u32,
-    /// The size of those that lack room.
-    pub bytes: u64,
+    /// The bytes that other volumes lack to take them.
+    pub missing: BTreeMap<NodeVolume, u64>,
     /// The number of those that lack a node.
     pub replicas_without_node: u32,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use plimsoll_host::config::ByteSize;
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::numbers::{millis, saturate};
 use plimsoll_proto::v1;
@@ -13,6 +14,7 @@ use super::layout::Layout;
 use super::plan::plan_drain;
 use super::planner::{PlannerSettings, Sight, only_in, running};
 use super::progress::{Obstacle, Progress, STALLED_AFTER};
+use super::targets::NAMED_MAX;
 use crate::cluster::{ClusterState, MoveCause, assignments, moves_are_paused};
 
 /// The limit of each list in the answer. It keeps the answer far below the size limit of a message.
@@ -51,6 +53,15 @@ pub(super) fn time_in_words(time: Duration) -> String {
     }
 }
 
+fn missing_in_words(state: &ClusterState, missing: &BTreeMap<NodeVolume, u64>) -> String {
+    let part = |(&(spu, id), bytes): (&NodeVolume, &u64)| {
+        let path = state.spus().volume(spu, id).map_or("", |volume| volume.path.as_str());
+        format!("{} on spu {spu} {path}", ByteSize::at_least(*bytes))
+    };
+    let parts: Vec<_> = missing.iter().take(NAMED_MAX).map(part).collect();
+    parts.join(", ") + if missing.len() > NAMED_MAX { ", and the rest on further volumes" } else { "" }
+}
+
 /// The steps of a plan, its withheld moves and its shortfalls.
 pub fn outlook_of(state: &ClusterState, plan: &Plan) -> v1::ListMovesResponse {
     let planned = plan.steps.iter().take(LISTED_MAX).map(|step| v1::MoveStatus {
@@ -68,7 +79,8 @@ pub fn outlook_of(state: &ClusterState, plan: &Plan) -> v1::ListMovesResponse {
         spu_id: spu.0,
         cause: aim.cause().to_wire().into(),
         replicas: shortfall.replicas,
-        missing_bytes: shortfall.bytes,
+        missing_bytes: shortfall.missing.values().copied().fold(0, u64::saturating_add),
+        missing_where: missing_in_words(state, &shortfall.missing),
         replicas_without_node: shortfall.replicas_without_node,
     });
     let summary = v1::MoveSummary {

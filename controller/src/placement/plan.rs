@@ -178,16 +178,24 @@ impl Planning<'_> {
     fn note_shortfall(&mut self, departure: Departure, aim: StepAim) {
         self.withhold(departure, aim);
         let others = self.draft.others(departure);
-        let has_node =
-            self.draft.layout.volume_indexes().any(|to| self.is_other_place(departure, &others, to));
-        let spu = self.draft.layout[departure.from].place.0;
-        let shortfall = self.draft.plan.shortfalls.entry((spu, aim)).or_default();
+        let layout = &self.draft.layout;
+        // More bytes do not help a volume that is short of something else.
+        let targets = layout.volume_indexes().filter(|to| self.is_other_place(departure, &others, *to));
+        let targets: Vec<_> = targets.map(|to| &layout[to]).filter(|target| target.lack < u64::MAX).collect();
+        let shortfall = self.draft.plan.shortfalls.entry((layout[departure.from].place.0, aim)).or_default();
         shortfall.replicas += 1;
-        if has_node {
-            shortfall.bytes =
-                shortfall.bytes.saturating_add(self.draft.layout[departure.partition].size.bytes);
-        } else {
-            shortfall.replicas_without_node += 1;
+        let missing_on = |target: &Volume| {
+            let is_first = !shortfall.missing.contains_key(&target.place);
+            (target.missing_for(layout[departure.partition].size, is_first), target.place)
+        };
+        match targets.into_iter().map(missing_on).min() {
+            None => shortfall.replicas_without_node += 1,
+            // Something else than room hinders the replica.
+            Some((0, _)) => {}
+            Some((bytes, place)) => {
+                let missing = shortfall.missing.entry(place).or_default();
+                *missing = missing.saturating_add(bytes);
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{Facts, NodeVolume};
 use crate::cluster::{ClusterState, Duty, SpuState, VolumeState};
 
 /// An error names at most this many volumes, so that it stays readable.
-const NAMED_MAX: usize = 8;
+pub(super) const NAMED_MAX: usize = 8;
 
 /// Prospects of a new replica on a volume, the best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

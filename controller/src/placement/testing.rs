@@ -75,11 +75,7 @@ impl Disk {
 
     /// The free bytes at which the level reclaim ends.
     pub fn floor(&self) -> u64 {
-        self.exit_of(self.reclaim_mark())
-    }
-
-    fn exit_of(&self, mark: u64) -> u64 {
-        mark + self.bytes_of(MarkSettings::default().exit)
+        self.reclaim_mark() + self.bytes_of(MarkSettings::default().exit)
     }
 
     fn bytes_of(&self, mark: Mark) -> u64 {
@@ -413,7 +409,8 @@ impl World {
     fn facts_of(&self, volume: u32) -> v1::VolumeFacts {
         let disk = &self.disks[&volume];
         let free_bytes = disk.free_bytes.unwrap_or_else(|| self.free(volume));
-        let read_only_exit_bytes = disk.exit_of(disk.read_only_mark());
+        let read_only_exit_bytes =
+            disk.read_only_mark() + (disk.throttle_mark() - disk.read_only_mark()) / 16;
         let was_full = self.state_of(volume) == VolumeState::WriteOffline;
         let level = match free_bytes {
             free if free < disk.read_only_mark() || (was_full && free < read_only_exit_bytes) => {
@@ -433,6 +430,7 @@ impl World {
             capacity_bytes: disk.capacity,
             free_bytes,
             reclaim_enter_bytes: disk.reclaim_mark(),
+            reclaim_exit_bytes: disk.floor(),
             throttle_enter_bytes: disk.throttle_mark(),
             read_only_enter_bytes: disk.read_only_mark(),
             read_only_exit_bytes,

@@ -202,6 +202,18 @@ impl Volume {
         self.has_room(bytes) || (trims && self.room_under_pressure >= bytes.max(1))
     }
 
+    /// The room that it needs in addition, if a rebuild or a drain should bring this replica here. The first such replica also
+    /// needs the bytes that are missing to the floor.
+    pub(super) fn missing_for(&self, size: ReplicaSize, is_first: bool) -> u64 {
+        let (needed, room) = if self.freeable > 0 {
+            (size.least_room(), self.room_under_pressure)
+        } else {
+            (size.bytes, self.room)
+        };
+        let lack = self.lack.saturating_sub(self.freeable - self.stored.evictable);
+        if is_first { lack.saturating_add(needed).saturating_sub(room) } else { needed }
+    }
+
     /// True if the volume takes writes, at the latest when the planned moves have ended.
     pub(super) fn will_take_writes(&self) -> bool {
         self.condition != Condition::Away && self.leaving >= self.lack_to_write
@@ -279,6 +291,5 @@ impl ReplicaSize {
 
 /// The free bytes at which the level reclaim ends. No plan takes a volume below them for good.
 fn floor(facts: &VolumeFacts) -> u64 {
-    let exit = facts.read_only_exit_bytes.saturating_sub(facts.read_only_enter_bytes);
-    facts.reclaim_enter_bytes.saturating_add(exit).min(BYTES_MAX)
+    facts.reclaim_exit().min(BYTES_MAX)
 }

@@ -101,9 +101,11 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
     }
     for volume in volumes {
         volume_id(&volume.volume_id)?;
-        if [&volume.path, &volume.failure, &volume.filesystem].iter().any(|text| text.len() > PATH_BYTES_MAX)
+        if [&volume.path, &volume.failure, &volume.filesystem, &volume.recovery]
+            .iter()
+            .any(|text| text.len() > PATH_BYTES_MAX)
         {
-            return Err(answer::invalid("a path, failure or filesystem is longer than 4096 bytes"));
+            return Err(answer::invalid("a path or another text of a volume is longer than 4096 bytes"));
         }
         if volume.stopped_replicas.len() > v1::VolumeFacts::STOPPED_REPLICAS_MAX {
             return Err(answer::invalid("a node may name at most 64 stopped replicas of a volume"));

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::hold::written_by;
-use plimsoll_proto::v1::{SpaceHold, SpuState, TopicClients, TopicInfo, VolumeFacts};
+use plimsoll_proto::v1::{DiskLevel, SpaceHold, SpuState, TopicClients, TopicInfo, VolumeFacts};
 
 use super::Picture;
 use crate::finding::{Member, Occurrences};
-use crate::held::Held;
+use crate::held::{HELPFUL_PART, Held};
 use crate::words;
 use crate::{Code, Subject};
 
@@ -23,7 +23,12 @@ fn name(topics: &[TopicInfo], topic_id: &[u8]) -> String {
 
 /// Returns the end of a finding's detail: the largest holds, each after a semicolon.
 pub(super) fn obstacle(topics: &[TopicInfo], facts: &VolumeFacts) -> String {
-    let held = facts.holds.iter().take(NAMED_MAX).map(|held| Held::new(name(topics, &held.topic_id), held));
+    let missing_bytes = match facts.level() {
+        DiskLevel::ReadOnly => facts.read_only_exit_bytes.saturating_sub(facts.free_bytes),
+        _ => facts.reclaim_missing_bytes,
+    };
+    let helpful = facts.holds.iter().filter(|held| held.bytes >= missing_bytes / HELPFUL_PART);
+    let held = helpful.take(NAMED_MAX).map(|held| Held::new(name(topics, &held.topic_id), held));
     held.map(|held| format!("; {}", held.line())).collect()
 }
 

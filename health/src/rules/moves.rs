@@ -19,10 +19,8 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
         found.add(Code::MoveStalled, Member { name, detail, since_ms }, Vec::new());
     }
     // A drain that lacks a node, not room, has the note of its node.
-    let is_finding = |lacking: &&Shortfall| {
-        lacking.missing_bytes > 0
-            || (lacking.cause() == MoveCause::Rebuild && lacking.replicas_without_node > 0)
-    };
+    let is_finding =
+        |lacking: &&Shortfall| lacking.missing_bytes > 0 || lacking.cause() == MoveCause::Rebuild;
     for lacking in moves.shortfalls.iter().filter(is_finding) {
         let member =
             Member { name: format!("spu {}", lacking.spu_id), detail: shortfall(lacking), since_ms: None };
@@ -136,6 +134,7 @@ mod tests {
                 replicas: 3,
                 missing_bytes: 1 << 20,
                 replicas_without_node: 0,
+                missing_where: "1MiB on spu 1 /data".to_owned(),
             }],
             is_paused: true,
             planned: 5,
@@ -143,7 +142,10 @@ mod tests {
         };
         let expected = [
             ("MOVE_STALLED", "t/0: no room"),
-            ("NO_ROOM_TO_MOVE", "spu 2: the drain finds no place for 3 replicas; 1MiB of room are missing"),
+            (
+                "NO_ROOM_TO_MOVE",
+                "spu 2: the drain finds no place for 3 replicas; 1MiB of room are missing (1MiB on spu 1 /data)",
+            ),
             ("MOVES_PAUSED", "cluster: automatic moves are paused; 5 wait"),
         ];
         assert_eq!(findings([""; 4], moves), expected.map(|(code, summary)| (code, summary.to_owned())));

@@ -63,16 +63,20 @@ pub(super) fn look(
         add(Code::DiskBorrowed, format!("mark lowered by {bytes} for {left} more"));
     }
     let is_short = is_short(facts);
+    let recovery = if facts.recovery.is_empty() { String::new() } else { format!("; it {}", facts.recovery) };
     match (facts.level(), facts.cause()) {
         (DiskLevel::ReadOnly, DiskCause::Hold) => {
             add(Code::DiskHeld, format!("{room}, held {} more", words::span(facts.hold_ms)));
         }
         (DiskLevel::Reclaim | DiskLevel::Throttle | DiskLevel::ReadOnly, DiskCause::Inodes) => {
             let inodes = format!("{} of {} inodes free", facts.free_inodes, facts.capacity_inodes);
-            add(Code::DiskInodes, inodes);
+            add(Code::DiskInodes, inodes + &recovery);
         }
         (DiskLevel::ReadOnly, _) => {
-            add(Code::DiskFull, room.clone() + &other_files(facts) + &compaction::obstacle(facts));
+            add(
+                Code::DiskFull,
+                room.clone() + &recovery + &other_files(facts) + &compaction::obstacle(facts),
+            );
         }
         (DiskLevel::Reclaim | DiskLevel::Throttle, _) if is_short => {
             let slowing = super::holds::slowing(picture, facts);
@@ -97,9 +101,7 @@ pub(super) fn look(
 
 /// The level alone does not show a lack of room. A burst raises it early, and the limit on its changes may keep it there.
 fn is_short(facts: &VolumeFacts) -> bool {
-    // All levels end at the same distance above their marks.
-    let exit_distance = facts.read_only_exit_bytes.saturating_sub(facts.read_only_enter_bytes);
-    facts.free_bytes < facts.reclaim_enter_bytes.saturating_add(exit_distance)
+    facts.free_bytes < facts.reclaim_exit()
         || facts.slowing.is_some()
         || full_in_ms(facts).is_some_and(|ms| ms < IMMINENT_MS)
 }

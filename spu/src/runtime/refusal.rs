@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_host::config::ByteSize;
 use plimsoll_host::memory::Assessment;
 use plimsoll_proto::batch::BatchError;
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
@@ -10,6 +11,7 @@ use plimsoll_proto::ids::{Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::numbers::{millis, saturate};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::log::{AppendError, LogView, ReadError};
+use plimsoll_storage::space::Want;
 use plimsoll_storage::volume::VolumeFacts;
 
 use crate::replica::ProduceRefusal;
@@ -49,8 +51,9 @@ impl VolumeLocation {
 
     /// DISK_FULL, `outcome = NOT_WRITTEN`.
     pub(crate) fn disk_full(&self, facts: &VolumeFacts, cause: DiskCause, needed_bytes: u64) -> ErrorDetail {
+        let recovery = recovery(facts).map(|words| format!("; it {words}")).unwrap_or_default();
         let message = format!(
-            "volume {} of SPU {} is {} ({cause}), with {} of {} bytes free; free space there, or delete topics; reads still work",
+            "volume {} of SPU {} is {} ({cause}), with {} of {} bytes free{recovery}; free space there, or delete topics; reads still work",
             self.path, self.spu, facts.level, facts.free_bytes, facts.capacity_bytes
         );
         ErrorDetail::not_written(Reason::DiskFull, message).retry_after(READ_ONLY_RETRY).on_disk(self.detail(
@@ -365,6 +368,22 @@ pub(crate) fn produce_refusal(refusal: ProduceRefusal) -> ErrorDetail {
     }
 }
 
+/// Tells what ends the level ReadOnly. `None` at the other levels.
+pub(crate) fn recovery(facts: &VolumeFacts) -> Option<String> {
+    let Want { bytes, inodes } = facts.recovery_missing?;
+    let size = ByteSize::at_least(bytes);
+    let end = match (bytes, inodes) {
+        _ if facts.drill.is_some() => "when the drill ends".to_owned(),
+        (1.., 0) => format!("with {size} more"),
+        (0, 1..) => format!("with {inodes} more inodes"),
+        (1.., 1..) => format!("with {size} and {inodes} inodes more"),
+        (0, 0) if facts.hold_until.is_some() => "when its hold ends".to_owned(),
+        // The free space shows neither a quota nor a limit of file sizes.
+        (0, 0) => "when a trial write succeeds".to_owned(),
+    };
+    Some(format!("takes records again {end}"))
+}
+
 /// Converts the facts of a volume, for heartbeats and operators.
 pub(crate) fn wire_facts(place: &VolumeLocation, facts: &VolumeFacts, now: Duration) -> v1::VolumeFacts {
     v1::VolumeFacts {
@@ -390,6 +409,7 @@ pub(crate) fn wire_facts(place: &VolumeLocation, facts: &VolumeFacts, now: Durat
         borrowed_bytes: facts.borrowed.map_or(0, |borrowed| borrowed.bytes),
         borrow_ms: facts.borrowed.map_or(0, |borrowed| millis(borrowed.until.saturating_sub(now)).max(1)),
         reclaim_missing_bytes: facts.reclaim_missing_bytes,
+        recovery: recovery(facts).unwrap_or_default(),
         ..v1::VolumeFacts::default()
     }
 }

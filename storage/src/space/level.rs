@@ -66,13 +66,11 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// The bytes and inodes that are missing to the exit mark of Reclaim.
-    pub(crate) fn lacking(&self, marks: &Marks) -> Want {
+    /// The bytes and inodes that are missing to the exit mark of a level.
+    pub(crate) fn lacking(&self, marks: &Marks, level: DiskLevel) -> Want {
         Want {
-            bytes: marks.bytes(DiskLevel::Reclaim).exit.saturating_sub(self.free_bytes),
-            inodes: self
-                .free_inodes
-                .map_or(0, |free| marks.inodes(DiskLevel::Reclaim).exit.saturating_sub(free)),
+            bytes: marks.bytes(level).exit.saturating_sub(self.free_bytes),
+            inodes: self.free_inodes.map_or(0, |free| marks.inodes(level).exit.saturating_sub(free)),
         }
     }
 }
@@ -433,7 +431,7 @@ impl LevelMachine {
             return;
         }
         self.reclaimed_at = Some(now);
-        let Want { bytes, inodes } = self.facts.lacking(marks);
+        let Want { bytes, inodes } = self.facts.lacking(marks, DiskLevel::Reclaim);
         commands.push(Command::Reclaim { bytes, inodes });
     }
 

@@ -3,8 +3,8 @@ use super::super::marks::{MarkSettings, VolumeShape};
 use super::*;
 use proptest::prelude::*;
 
-/// Marks in MB of 100 MB: Reclaim 15/20, Throttle 10/15, ReadOnly 5/10. Marks in inodes of 1000: 150/200,
-/// 100/150, 50/100.
+/// Marks in MB of 100 MB: Reclaim 15/20, Throttle 10/15, ReadOnly 5/5.3125. Marks in inodes of 1000: 150/200,
+/// 100/150, 50/53.
 fn marks() -> Marks {
     let shape = VolumeShape {
         capacity_bytes: 100_000_000,
@@ -241,8 +241,8 @@ fn a_canary_repeats_the_failed_operation_and_asks_a_quota_for_more() {
 #[test]
 fn read_only_is_left_at_its_exit_mark_by_a_canary_only() {
     let mut machine = machine(FULL);
-    assert_eq!(canary(&sample(&mut machine, 9_999_999, s(1))), None);
-    let found = canary(&sample(&mut machine, 10_000_000, s(2))).expect("room at the exit mark");
+    assert_eq!(canary(&sample(&mut machine, 5_312_499, s(1))), None);
+    let found = canary(&sample(&mut machine, 5_312_500, s(2))).expect("room at the exit mark");
     assert_eq!(machine.level(), DiskLevel::ReadOnly);
     let late = Event::CanaryPassed { attempt: found.attempt };
     sample(&mut machine, FULL, s(3));
@@ -296,6 +296,21 @@ fn two_recoveries_are_immediate_and_later_ones_are_held_and_say_so() {
 }
 
 #[test]
+fn a_volume_that_swings_around_its_margin_recovers_ever_more_rarely() {
+    let mut machine = machine(FULL);
+    let mut recovered_at = Vec::new();
+    for second in 0..600 {
+        if let Some(found) = canary(&sample(&mut machine, 5_312_500, s(second))) {
+            machine.handle(Event::CanaryPassed { attempt: found.attempt }, &marks(), s(second));
+            assert_eq!(machine.level(), DiskLevel::Throttle);
+            recovered_at.push(second);
+            sample(&mut machine, FULL, s(second));
+        }
+    }
+    assert_eq!(recovered_at, [0, 1, 12, 33, 74, 155, 316]);
+}
+
+#[test]
 fn unknown_is_never_plenty() {
     let mut machine = machine(ROOM);
     machine.handle(Event::SensorUnknown, &marks(), s(1));
@@ -343,7 +358,7 @@ fn canaries_ask_for_no_more_than_the_exit_mark_can_give() {
     let huge = Repeat::Allocate { bytes: u64::MAX };
     machine.handle(Event::NoSpace { cause: DiskCause::Bytes, repeat: huge }, &marks(), s(1));
     let found = canary(&sample(&mut machine, ROOM, s(1))).unwrap();
-    assert_eq!(found.repeat, Repeat::Allocate { bytes: 5_000_000 });
+    assert_eq!(found.repeat, Repeat::Allocate { bytes: 5_312_500 / 2 });
 }
 
 #[derive(Clone, Debug)]

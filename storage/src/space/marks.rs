@@ -5,6 +5,7 @@
 //!                |------------|--------------|--------------|-----------------------------|
 //!                  ReadOnly       Throttle       Reclaim              Normal
 //!   entered when free < enter; left when free >= exit = enter + min(5 % of capacity, 20 GiB)
+//!   ReadOnly is left at enter + a sixteenth of the last room, which is the distance to the mark of Throttle
 //! ```
 
 use std::time::Duration;
@@ -13,6 +14,8 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::numbers::saturate;
 
 const GIB: u64 = 1 << 30;
+/// A refusal ends when one part in this many of the last room is back.
+const MARGIN_PART: u64 = 16;
 
 /// A configured mark: a percentage of the capacity with an upper limit in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +56,7 @@ pub struct MarkSettings {
     /// Enters Throttle before its mark is reached. Default: less than 20 % free, and full in less than 60
     /// seconds.
     pub throttle_soon: SoonMark,
-    /// Distance from the enter mark to the exit mark of a level. Default 5 %, at most 20 GiB.
+    /// Distance from the enter mark to the exit mark of Reclaim and Throttle. Default 5 %, at most 20 GiB.
     pub exit: Mark,
     /// Free inodes that are kept for each active replica. Default 3, because a new segment needs three files.
     pub inodes_per_replica: u64,
@@ -238,7 +241,7 @@ impl Marks {
             let enter = mark.of(capacity) + raise;
             Band { enter, exit: enter + step }
         };
-        let bytes = [band(settings.reclaim), band(settings.throttle), band(settings.read_only)];
+        let bytes = with_margin([band(settings.reclaim), band(settings.throttle), band(settings.read_only)]);
         in_order("bytes", ("read-only", bytes[2].enter), ("throttle", bytes[1].enter))?;
         in_order("bytes", ("throttle", bytes[1].enter), ("reclaim", bytes[0].enter))?;
         in_order("bytes", ("reclaim exit", bytes[0].exit), ("capacity", capacity))?;
@@ -262,6 +265,13 @@ impl Marks {
         band.enter -= bytes;
         band.exit -= bytes;
         self
+    }
+
+    /// Bytes that must come back to end a refusal: a sixteenth of the distance between the marks of Throttle and ReadOnly.
+    /// A lowered mark does not change it.
+    pub fn margin(&self) -> u64 {
+        let read_only = self.bytes(DiskLevel::ReadOnly);
+        read_only.exit - read_only.enter
     }
 
     /// The shape from which the marks were computed.
@@ -325,6 +335,13 @@ fn index(level: DiskLevel) -> usize {
     MARKED.iter().position(|marked| *marked == level).expect("only Reclaim, Throttle and ReadOnly have marks")
 }
 
+/// Sets the exit of ReadOnly. It lies close to the mark, because a refused topic leaves only a part of the last room to others.
+/// The delay of repeated recoveries prevents flapping.
+fn with_margin([reclaim, throttle, read_only]: [Band; 3]) -> [Band; 3] {
+    let margin = (throttle.enter.saturating_sub(read_only.enter) / MARGIN_PART).max(1);
+    [reclaim, throttle, Band { exit: read_only.enter + margin, ..read_only }]
+}
+
 /// Computes the marks for inodes. The percentages are the same as for bytes, but each mark also has a minimum
 /// that grows with the number of replicas. The minimum is 3/3 of the needed inodes for ReadOnly, 4/3 for
 /// Throttle and 5/3 for Reclaim, so that the levels stay apart. It is never more than half of all inodes.
@@ -342,7 +359,7 @@ fn inode_bands(settings: &MarkSettings, shape: VolumeShape) -> [Band; 3] {
         let enter = percent_of(base, mark.percent).max(floor * thirds / 3);
         Band { enter, exit: enter + step }
     };
-    [band(settings.reclaim, 5), band(settings.throttle, 4), band(settings.read_only, 3)]
+    with_margin([band(settings.reclaim, 5), band(settings.throttle, 4), band(settings.read_only, 3)])
 }
 
 #[cfg(test)]
@@ -364,10 +381,14 @@ mod tests {
         let marks = Marks::new(&MarkSettings::default(), shape(1000 * GIB)).unwrap();
         assert_eq!(marks.bytes(DiskLevel::Reclaim), Band { enter: 100 * GIB, exit: 120 * GIB });
         assert_eq!(marks.bytes(DiskLevel::Throttle), Band { enter: 50 * GIB, exit: 70 * GIB });
-        assert_eq!(marks.bytes(DiskLevel::ReadOnly), Band { enter: 20 * GIB, exit: 40 * GIB });
+        assert_eq!(
+            marks.bytes(DiskLevel::ReadOnly),
+            Band { enter: 20 * GIB, exit: 20 * GIB + 30 * GIB / 16 }
+        );
+        assert_eq!((marks.margin(), marks.lowered(GIB).margin()), (30 * GIB / 16, 30 * GIB / 16));
         let marks = Marks::new(&MarkSettings::default(), shape(100_000_000)).unwrap();
         assert_eq!(marks.bytes(DiskLevel::Reclaim), Band { enter: 15_000_000, exit: 20_000_000 });
-        assert_eq!(marks.bytes(DiskLevel::ReadOnly), Band { enter: 5_000_000, exit: 10_000_000 });
+        assert_eq!(marks.bytes(DiskLevel::ReadOnly), Band { enter: 5_000_000, exit: 5_312_500 });
     }
 
     #[test]
@@ -386,7 +407,7 @@ mod tests {
     fn unreserved_volumes_have_marks_one_step_higher() {
         let unreserved = VolumeShape { reserves: false, ..shape(100_000_000) };
         let marks = Marks::new(&MarkSettings::default(), unreserved).unwrap();
-        assert_eq!(marks.bytes(DiskLevel::ReadOnly), Band { enter: 10_000_000, exit: 15_000_000 });
+        assert_eq!(marks.bytes(DiskLevel::ReadOnly), Band { enter: 10_000_000, exit: 10_312_500 });
     }
 
     #[test]

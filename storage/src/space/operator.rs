@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(borrowable(&marks()) >> 20, 40);
         let lowered = marks().lowered(40 << 20);
         assert_eq!(lowered.bytes(DiskLevel::ReadOnly).enter >> 20, 10);
-        assert_eq!(lowered.bytes(DiskLevel::ReadOnly).exit >> 20, 60);
+        assert_eq!(lowered.bytes(DiskLevel::ReadOnly).exit >> 20, 13);
         assert_eq!(lowered.bytes(DiskLevel::Throttle), marks().bytes(DiskLevel::Throttle));
         let too_much = marks().lowered(u64::MAX);
         assert_eq!(too_much.bytes(DiskLevel::ReadOnly).enter >> 20, 10);

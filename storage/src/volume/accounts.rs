@@ -441,6 +441,8 @@ impl SpaceAccounts {
             drill: self.sensor.running(),
             borrowed: self.sensor.borrowed(),
             reclaim_missing_bytes,
+            recovery_missing: (view.level == DiskLevel::ReadOnly)
+                .then(|| view.facts.lacking(self.marks(), DiskLevel::ReadOnly)),
             samples_rejected: self.sensor.dropped_samples(),
         }
     }

@@ -8,7 +8,7 @@ use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, Offset, PartitionId, SpuId, VolumeId};
 
 use crate::fs::{DiskError, FailureCause};
-use crate::space::{Borrowed, Drill, MarksInvalid, ReclaimReason};
+use crate::space::{Borrowed, Drill, MarksInvalid, ReclaimReason, Want};
 
 /// Reason why a volume can't be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -219,6 +219,8 @@ pub struct VolumeFacts {
     pub borrowed: Option<Borrowed>,
     /// Bytes that the last reclaim under pressure wanted but was not allowed to free.
     pub reclaim_missing_bytes: u64,
+    /// The room that is missing to leave ReadOnly. `None` at the other levels.
+    pub recovery_missing: Option<Want>,
     /// Number of samples of the free space that were impossible and had no effect.
     pub samples_rejected: u64,
 }

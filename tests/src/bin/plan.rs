@@ -60,14 +60,13 @@ fn facts(state: &ClusterState, free: impl Fn(u32) -> u64) -> Facts {
     let one = |spu: &SpuId| {
         let free_bytes = free(spu.0);
         let level = if free_bytes < 20 * GIB { DiskLevel::ReadOnly } else { DiskLevel::Normal }.into();
-        let [reclaim_enter_bytes, read_only_enter_bytes, read_only_exit_bytes] =
-            [100, 20, 40].map(|mark| mark * GIB);
         let facts = v1::VolumeFacts {
             level,
             free_bytes,
-            reclaim_enter_bytes,
-            read_only_enter_bytes,
-            read_only_exit_bytes,
+            reclaim_enter_bytes: 100 * GIB,
+            reclaim_exit_bytes: 120 * GIB,
+            read_only_enter_bytes: 20 * GIB,
+            read_only_exit_bytes: 22 * GIB,
             ..Default::default()
         };
         ((*spu, volume(spu.0)), facts)

@@ -213,7 +213,10 @@ fn missing_room(plan: &DrainVolumeResponse) -> String {
         (0, _) => String::new(),
         (_, 0) => format!("; no other volume can take {unplaced} now"),
         (_, bytes) => {
-            format!("; no other volume can take {unplaced} now, {} of room are missing", ByteSize(bytes))
+            format!(
+                "; no other volume can take {unplaced} now, {} of room are missing",
+                ByteSize::at_least(bytes)
+            )
         }
     }
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use plimsoll_advice::reclaim::{Committed, Plan, committed_for};
 use plimsoll_advice::remedies::{self, Remedy};
 use plimsoll_advice::savings::{self, Saving};
+use plimsoll_advice::typed::Typed;
 use plimsoll_client::GroupError;
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
@@ -58,6 +59,8 @@ struct Advised {
     plan: Plan,
     /// Changes that would free room now.
     remedies: Vec<Remedy>,
+    /// Command that lets a read-only volume take records for a while.
+    borrow: Option<Typed>,
     /// Topics that would take less room with compression.
     savings: Vec<Saving>,
 }
@@ -74,10 +77,13 @@ impl Advised {
         };
         let savings =
             self.savings.iter().map(|saving| format!("{}:\n  {}\n", saving.in_words(), saving.command));
-        text(&self.plan) + &lines.collect::<String>() + hint + &savings.collect::<String>()
+        let borrow =
+            self.borrow.as_ref().map_or_else(String::new, |command| format!("{BORROW}:\n  {command}\n"));
+        text(&self.plan) + &borrow + &lines.collect::<String>() + hint + &savings.collect::<String>()
     }
 }
 
+const BORROW: &str = "if a consumer must write before it can commit, let the volume take records for a while";
 /// If other files use more than this part of the capacity (one tenth), the plan mentions them.
 const OTHERS_PART: u64 = 10;
 /// Number of holds that the text names.
@@ -98,6 +104,7 @@ fn text(plan: &Plan) -> String {
         text.push_str(&format!("; the target needs {missing} more, but nothing else may be deleted"));
     }
     text.push('\n');
+    text.extend(plan.recovery.iter().map(|words| format!("the volume is read-only, and {words}\n")));
     if let Some(others) = plan.others_bytes.filter(|bytes| *bytes > plan.capacity_bytes / OTHERS_PART) {
         text.push_str(&format!(
             "other files take {} there: Plimsoll can't delete them; find them on that host with `du -xh`\n",
@@ -187,13 +194,15 @@ pub(super) async fn plan(args: PlanArgs, host: &Host) -> Outcome {
     for (volume, answer) in answers {
         let mut remedies = Box::pin(remedies::find(&client, &volume)).await?;
         let mut savings = Box::pin(savings::find(&client, &volume, &answer.holds)).await;
-        let commands = remedies.iter_mut().map(|remedy| &mut remedy.command);
+        let mut borrow = remedies::borrow(&volume, &answer);
+        let commands = remedies.iter_mut().map(|remedy| &mut remedy.command).chain(&mut borrow);
         for command in commands.chain(savings.iter_mut().map(|saving| &mut saving.command)) {
             *command = args.cluster.typed([command.clone()]).unwrap_or_default().into();
         }
         plans.volumes.push(Advised {
             plan: Plan::new(&volume, answer, &image, committed.as_ref()),
             remedies,
+            borrow,
             savings,
         });
     }

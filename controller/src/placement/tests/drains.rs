@@ -58,10 +58,11 @@ fn a_drain_that_does_not_fit_moves_what_fits_and_tells_the_rest() {
         spu_id: 1,
         cause: v1::MoveCause::Drain.into(),
         replicas: 1,
-        missing_bytes: 200,
+        missing_bytes: 150,
+        missing_where: "150B on spu 2 /d2".to_owned(),
         replicas_without_node: 0,
     };
-    assert_eq!(world.review_after(0).outlook.summary.unwrap().shortfalls, [missing]);
+    assert_eq!(world.review_after(0).outlook.summary.unwrap().shortfalls, std::slice::from_ref(&missing));
     world.settle();
     assert_eq!(world.places(), [[2], [1], [2]]);
     assert_eq!(world.review_after(0).outlook.summary.unwrap().shortfalls, [missing]);
@@ -72,7 +73,7 @@ fn a_drain_that_lacks_a_node_lacks_no_room() {
     let mut world = World::of(&[1000; 3]);
     world.topic(&[&[1, 2, 3]], 100);
     drain(&mut world, 1);
-    let shortfall = world.review_after(0).outlook.summary.unwrap().shortfalls[0];
+    let shortfall = world.review_after(0).outlook.summary.unwrap().shortfalls.remove(0);
     assert_eq!((shortfall.replicas, shortfall.replicas_without_node, shortfall.missing_bytes), (1, 1, 0));
 }
 

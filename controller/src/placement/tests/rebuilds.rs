@@ -115,3 +115,27 @@ fn a_node_that_returns_after_its_rebuild_is_used_again_within_minutes() {
         assert_eq!(world.replicas_on(3), replicas, "{racks}: {:?}", world.places());
     }
 }
+
+#[test]
+fn a_withheld_rebuild_needs_exactly_the_room_that_it_names() {
+    let mut world = World::of(&[1000; 4]);
+    world.set(|settings| settings.balances = false);
+    world.topic(&[&[1, 2, 4], &[1, 2, 4], &[2, 3, 4]], 5);
+    // The floor is at 200.
+    (1..=3).for_each(|volume| world.disk(volume).foreign = world.free(volume) - 160);
+    world.cluster.offline(4);
+    world.settle();
+    let shortfall = world.review_after(0).outlook.summary.unwrap().shortfalls.remove(0);
+    assert_eq!(shortfall.missing_bytes, 95);
+    assert_eq!(shortfall.missing_where, "45B on spu 1 /d1, 50B on spu 3 /d3");
+
+    world.disk(1).foreign -= 44;
+    world.disk(3).foreign -= 49;
+    world.settle();
+    let shortfall = world.review_after(0).outlook.summary.unwrap().shortfalls.remove(0);
+    assert_eq!((world.replicas_on(4), shortfall.missing_bytes), (2, 2));
+    world.disk(1).foreign -= 1;
+    world.disk(3).foreign -= 1;
+    world.settle();
+    assert_eq!(world.replicas_on(4), 0);
+}

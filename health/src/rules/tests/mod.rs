@@ -539,6 +539,27 @@ fn a_blocked_reclaim_names_other_files_and_the_holds() {
 }
 
 #[test]
+fn a_topic_that_is_tiny_beside_the_missing_room_gets_no_advice() {
+    for (missing_bytes, is_named) in [(10 * GIB, false), (100 << 20, true)] {
+        let mut world = well();
+        level(&mut world, DiskLevel::ReadOnly, DiskCause::Bytes, GIB);
+        let facts = world.facts();
+        facts.read_only_exit_bytes = GIB + missing_bytes;
+        facts.reclaim_missing_bytes = 100 * GIB;
+        let hold = SpaceHold::Retention.into();
+        facts.holds.push(HeldSpace {
+            topic_id: runaway().topic_id,
+            hold,
+            bytes: 1 << 20,
+            trimmable_bytes: 0,
+        });
+        let findings = world.findings();
+        let blocked = findings.iter().find(|finding| finding.code == "RECLAIM_BLOCKED").expect("blocked");
+        assert_eq!(blocked.summary.contains("lower its retention"), is_named, "{}", blocked.summary);
+    }
+}
+
+#[test]
 fn a_node_that_waits_for_its_only_disk_is_told_by_that_disk() {
     let codes = |world: &World| world.findings().iter().map(|finding| finding.code).collect::<Vec<_>>();
     let mut world = well();

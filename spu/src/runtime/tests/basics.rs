@@ -142,6 +142,28 @@ async fn a_new_leader_takes_over_and_the_old_tail_is_cut() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
+async fn a_full_disk_takes_records_again_with_the_amount_that_it_names_and_not_with_less() {
+    let cluster = TestCluster::paused(1, 64 << 20, config(1, 1)).await;
+    let node = cluster.node(1);
+    let write = async || {
+        cluster.host.clock.sleep(std::time::Duration::from_secs(2)).await;
+        node.handle.control().heartbeat_answered(cluster.host.clock.now());
+        produce_when_led(node, job(1, Acks::All, batch(b"a"))).await
+    };
+    ack(&write().await);
+    node.disk.take_all_bytes();
+    let message = refusal(write().await).message;
+    let (_, named) = message.split_once("takes records again with ").expect(&message);
+    let named: plimsoll_host::config::ByteSize = named.split(' ').next().unwrap().parse().unwrap();
+    // The amount is rounded up to a tenth of its unit.
+    let tenth = (1 << 20) / 10 + 4096;
+    node.disk.release_bytes(named.0 - tenth);
+    assert_eq!(refusal(write().await).reason(), Reason::DiskFull);
+    node.disk.release_bytes(tenth);
+    ack(&write().await);
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_full_disk_refuses_reads_on_and_comes_back_by_itself() {
     let mut cluster = TestCluster::paused(1, 64 << 20, config(1, 1)).await;
     assert_eq!(ack(&produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await).base_offset, 0);

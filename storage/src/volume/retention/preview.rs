@@ -133,7 +133,7 @@ fn present_want(cx: &Context) -> Want {
     let view = cx.space.view();
     let is_pressed = (DiskLevel::Reclaim..=DiskLevel::ReadOnly).contains(&view.level)
         && cx.space.sensor().running().is_none();
-    if is_pressed { view.facts.lacking(cx.space.marks()) } else { Want::default() }
+    if is_pressed { view.facts.lacking(cx.space.marks(), DiskLevel::Reclaim) } else { Want::default() }
 }
 
 /// Lifts the holds that can end by themselves at any moment.

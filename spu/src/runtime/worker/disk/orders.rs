@@ -82,7 +82,14 @@ fn reclaim_to(
     let starts = |partition: &PartitionId| logs.volume.log(partition).map_or(0, |log| log.log_start.get());
     let mut cleanings = cleaning::by_gain(&logs.volume, &logs.replicas, logs.now());
     cleanings.truncate(CLEANINGS_MAX);
+    let missing = facts.recovery_missing.filter(|_| facts.drill.is_none()).unwrap_or_default();
+    let borrowable = borrowable(logs.volume.space().marks());
+    let borrowing_helps = (1..=borrowable).contains(&missing.bytes) && missing.inodes == 0;
+    let borrowed = facts.borrowed.map_or(0, |borrowed| borrowed.bytes);
     v1::PlanReclaimResponse {
+        recovery: refusal::recovery(&facts).unwrap_or_default(),
+        recovery_missing_bytes: missing.bytes,
+        recovery_borrow_bytes: if borrowing_helps { borrowed + borrowable } else { 0 },
         cleanings,
         holds: holds::largest(logs, spill, HOLDS_MAX),
         free_bytes: facts.free_bytes,

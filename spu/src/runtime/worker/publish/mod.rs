@@ -189,6 +189,7 @@ fn wire_facts(
     shown.known_nonces = logs.volume.known_runs().iter().map(|nonce| nonce.to_vec().into()).collect();
     let marks = logs.volume.space().marks();
     shown.reclaim_enter_bytes = marks.bytes(DiskLevel::Reclaim).enter;
+    shown.reclaim_exit_bytes = marks.bytes(DiskLevel::Reclaim).exit;
     shown.throttle_enter_bytes = marks.bytes(DiskLevel::Throttle).enter;
     shown.read_only_enter_bytes = marks.bytes(DiskLevel::ReadOnly).enter;
     shown.read_only_exit_bytes = marks.bytes(DiskLevel::ReadOnly).exit;
