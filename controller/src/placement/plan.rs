@@ -163,15 +163,18 @@ impl Planning<'_> {
         // The first steps may rebuild enough copies of a partition that was placed by hand. Its other copies come back, too.
         let (movable, held): (Vec<_>, Vec<_>) =
             departures.into_iter().partition(|departure| self.may_leave(*departure, aim).is_ok());
+        let mut unplaced = Vec::new();
         for departure in movable {
             if !self.draft.has_space() {
                 break;
             }
             match self.target(departure, aim) {
                 Some(to) => self.draft.step(departure, to, aim),
-                None => self.note_shortfall(departure, aim),
+                None => unplaced.push(departure),
             }
         }
+        // Only now is it known how much room the smaller replicas leave.
+        unplaced.into_iter().for_each(|departure| self.note_shortfall(departure, aim));
         held.into_iter().for_each(|departure| self.withhold(departure, aim));
     }
 
