@@ -66,7 +66,11 @@ fn an_append_gets_the_unused_blocks_of_other_logs_when_another_program_has_taken
 fn a_plan_does_not_count_unused_blocks_as_gained() {
     let (mut worker, batch) = (start(1), batch_of(1, 900_000));
     (0..29).for_each(|_| worker.produce(0, &batch).unwrap());
-    worker.configure(&LogSettings { on_pressure: OnPressure::Trim, ..LogSettings::default() });
+    worker.configure(&LogSettings {
+        on_pressure: OnPressure::Trim,
+        min_retention: Duration::ZERO,
+        ..LogSettings::default()
+    });
     let log = worker.log(0);
     assert!(log.preallocated_bytes > 2 * MIB, "{log:?}");
     let guards = [(partition(0), ReplicaGuard { leads: true, ..ReplicaGuard::default() })].into();
