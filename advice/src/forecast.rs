@@ -35,9 +35,9 @@ pub fn forecast(status: &ClusterStatusResponse) -> Forecast {
 fn coming(next: Next) -> Coming {
     let verb = match next.step {
         Step::Reclaim => "deletes expired records",
-        Step::Throttle => "may slow producers",
+        Step::Throttle => "limits the growth of topics",
         Step::Move => "moves replicas where there is room",
-        Step::Refuse => "refuses producers",
+        Step::Refuse => "refuses records",
     };
     Coming { step: next.step.name(), in_ms: millis(next.within), verb }
 }

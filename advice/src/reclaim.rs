@@ -32,7 +32,7 @@ pub struct Plan {
     pub inodes: u64,
     /// Wanted space that can't be freed, because nothing more may be deleted.
     pub missing_bytes: u64,
-    /// What ends the level read-only, such as "takes records again with 2GiB more".
+    /// The end of a refusal in words, such as "takes records again with 2GiB more".
     pub recovery: Option<String>,
     pub logs: Vec<Log>,
     /// Estimate of the bytes that cleaning would free. `bytes` does not include them.

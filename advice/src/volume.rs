@@ -56,10 +56,12 @@ pub struct Volume {
     pub borrowed_bytes: u64,
     pub borrow_ms: Option<u64>,
     pub reclaim_missing_bytes: u64,
-    /// What ends the level read-only, such as "takes records again with 2GiB more".
+    /// The end of a refusal in words, such as "takes records again with 2GiB more".
     pub recovery: Option<String>,
-    /// Ids of the topics that fill the volume. It refuses their records, and takes those of the others.
+    /// Ids of the topics that the volume refuses because of their growth. It takes the records of the others.
     pub refused_topic_ids: Vec<String>,
+    /// The figures of each of them, in words.
+    pub refused_topic_reasons: Vec<String>,
     pub since_ms: u64,
     pub marks: Marks,
     /// Age of these figures. Absent if the leading controller never heard from the node.
@@ -145,6 +147,7 @@ fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Op
         reclaim_missing_bytes: facts.reclaim_missing_bytes,
         recovery: text(&facts.recovery),
         refused_topic_ids: facts.runaways.iter().map(|runaway| words::hex(&runaway.topic_id)).collect(),
+        refused_topic_reasons: facts.runaways.iter().map(|runaway| runaway.reason.clone()).collect(),
         since_ms: facts.since_ms,
         marks: Marks {
             reclaim_enter_bytes: facts.reclaim_enter_bytes,
@@ -252,11 +255,6 @@ pub fn why(volume: &Volume) -> String {
         volume.others_bytes.filter(|bytes| short && *bytes > volume.capacity_bytes / VolumeFacts::OTHERS_PART)
     {
         parts.push(format!("other files take {}", ByteSize(bytes)));
-    }
-    match volume.refused_topic_ids.len() {
-        0 => {}
-        1 => parts.push("refuses the topic that fills it".to_owned()),
-        topics => parts.push(format!("refuses {topics} topics that fill it")),
     }
     if let Some(ms) = volume.hold_ms {
         parts.push(format!("held {}.{} s more", ms / 1000, ms % 1000 / 100));

@@ -174,12 +174,11 @@ codes! {
         effect "It refuses new records with DISK_FULL. Reads, deletions and control still work. If a partition has an in-sync copy on another node, that node leads it."
         remedy "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The finding names the missing amount. With that much more, the volume recovers automatically within 2 s."
         next "plimsoll disk plan --spu SPU"
-        follows [TopicFillsDisk]
         alert page(30, Per::Volume, Source::Entry);
     TopicFillsDisk "TOPIC_FILLS_DISK" Critical
-        cause "A topic has caused most of the growth of a volume that is below its throttle mark, and its settings allow no deletion. The finding names the reason and the clients."
-        effect "Its producers are refused with DISK_FULL. Other topics use the remaining room."
-        remedy "Stop or slow its producers, and give the topic a limit or delete it. Or make room. The topic takes records again automatically."
+        cause "A volume is below its throttle mark, and a topic has grown there by more than three times the room that is left. The finding gives both figures, and names the clients."
+        effect "Its producers are refused with DISK_FULL. Other producers go on. A Kafka producer that also writes other topics soon waits with all of them, unless this topic has `--kafka-on-full fail`."
+        remedy "Free the room that the finding names, or give the topic a limit. The topic takes records again automatically."
         next "plimsoll topic describe TOPIC"
         alert page(30, Per::Topic, Source::Entry);
     TopicFull "TOPIC_FULL" Critical
@@ -201,8 +200,8 @@ codes! {
         next "plimsoll disk --spu SPU"
         alert Alert::As(Code::DiskNearFull);
     DiskNearFull "DISK_NEARFULL" Degraded
-        cause "A volume has passed its mark for reclaim or throttle, or will be full soon at the present rate."
-        effect "Reclaim runs. From the throttle mark on, leaders move to other nodes. Producers are slowed only if the finding says so."
+        cause "A volume has passed its mark for reclaim or throttle."
+        effect "Reclaim runs. From the throttle mark on, the volume refuses topics that grow much. Their producers go on while enough other replicas take the records."
         remedy "Make room before the volume reaches its read-only mark."
         next "plimsoll disk plan --spu SPU"
         follows [TopicFillsDisk, SpuOffline, VolumeFailed, VolumeStalled, DiskFull]
@@ -223,7 +222,7 @@ codes! {
         alert ticket(300, Per::Volume, Source::Subject);
     ReclaimCannotKeepUp "RECLAIM_CANNOT_KEEP_UP" Degraded
         cause "A volume fills faster than reclaim frees space: it will be full within 10 minutes."
-        effect "The fastest producers may be slowed for 20 s. Then they are refused, or all are once the volume is full."
+        effect "The topics that grow most will be refused, or all once the volume is full."
         remedy "Slow the writers down, add a node, or make room."
         next "plimsoll top"
         follows [TopicFillsDisk, DiskInodes, DiskNearFull]

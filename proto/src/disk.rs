@@ -61,6 +61,11 @@ impl v1::VolumeFacts {
     /// Other files are worth naming if they take more than this part of a volume.
     pub const OTHERS_PART: u64 = 4;
 
+    /// True if the volume refuses this topic because of its growth.
+    pub fn refuses(&self, topic_id: &[u8]) -> bool {
+        self.runaways.iter().any(|runaway| runaway.topic_id == topic_id)
+    }
+
     /// Number of damaged replicas, named or not.
     pub fn count_damaged(&self) -> u32 {
         let whole = self.damaged_replicas.iter().filter(|replica| !replica.lacks_records()).count();

@@ -16,7 +16,7 @@ pub const HORIZON: Duration = Duration::from_secs(30 * 24 * 3600);
 pub enum Step {
     /// The node deletes at once what retention allows.
     Reclaim,
-    /// The node may slow the fastest producers, and its leaders move away.
+    /// The growth of topics begins to count.
     Throttle,
     /// The controllers move replicas to other volumes.
     Move,
@@ -45,7 +45,7 @@ pub struct Next {
     pub within: Duration,
 }
 
-/// Time until the first refusal, of the topics that fill the volume or of all. `None` if it does not fill, or if that is not known yet.
+/// Time until the first refusal, of a topic or of all. `None` if it does not fill, or if that is not known yet.
 pub fn full_in_ms(facts: &VolumeFacts) -> Option<u64> {
     facts.forecast.and_then(|forecast| forecast.stop_in_ms.or(forecast.read_only_in_ms))
 }
@@ -66,11 +66,12 @@ pub fn upcoming(facts: &VolumeFacts) -> Vec<Next> {
     let short = reaches(DiskLevel::Reclaim, forecast.reclaim_in_ms);
     let short_for =
         Duration::from_millis(if facts.level() >= DiskLevel::Reclaim { facts.since_ms } else { 0 });
+    let refuses_in_ms = if facts.runaways.is_empty() { full_in_ms(facts) } else { Some(0) };
     let steps = [
         (Step::Reclaim, short),
         (Step::Throttle, reaches(DiskLevel::Throttle, forecast.throttle_in_ms)),
         (Step::Move, short.map(|within| within.saturating_add(MOVE_AFTER).saturating_sub(short_for))),
-        (Step::Refuse, reaches(DiskLevel::ReadOnly, full_in_ms(facts))),
+        (Step::Refuse, reaches(DiskLevel::ReadOnly, refuses_in_ms)),
     ];
     let steps = steps.into_iter().filter_map(|(step, within)| Some(Next { step, within: within? }));
     let mut steps: Vec<Next> = steps.filter(|next| next.within <= HORIZON).collect();
@@ -117,6 +118,8 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(told(&VolumeFacts { forecast: Some(forecast), ..filling.clone() }), [("refuse", 7)]);
+        let refusing = VolumeFacts { runaways: vec![Default::default()], ..throttled.clone() };
+        assert!(told(&refusing).contains(&("refuse", 0)));
         let full = VolumeFacts { level: DiskLevel::ReadOnly.into(), ..throttled };
         assert_eq!(told(&full).last(), Some(&("move", 40)));
         for quiet in [

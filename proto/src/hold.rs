@@ -10,6 +10,11 @@ pub fn written_by(clients: &[String]) -> String {
     if clients.is_empty() { String::new() } else { format!("; it is written by {}", clients.join(", ")) }
 }
 
+/// The end of a clause about a refused topic, which gives its figures. Empty if a node of version 0.3 has told none.
+pub fn because(reason: &str) -> String {
+    if reason.is_empty() { String::new() } else { format!(": {reason}") }
+}
+
 impl TopicHolder {
     /// The reason why records are unread, as a clause. `group` names the group, such as "group billing".
     pub fn in_words(self, group: &str) -> String {

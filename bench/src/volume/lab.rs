@@ -13,7 +13,7 @@ use plimsoll_proto::ids::{
 use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::space::MarkSettings;
-use plimsoll_storage::space::marks::{Mark, SoonMark};
+use plimsoll_storage::space::marks::Mark;
 use plimsoll_storage::volume::{Driver, VolumeSettings};
 use rustix::fs::{Mode, OFlags};
 
@@ -120,15 +120,12 @@ pub(crate) fn open_with(dir: &Path, change: impl FnOnce(&mut VolumeSettings)) ->
 
 pub(crate) fn open_on(disk: SharedDisk, change: impl FnOnce(&mut VolumeSettings)) -> Driver {
     let mark = |percent, mib: u64| Mark { percent, bytes_max: mib << 20 };
-    let soon = |percent, seconds| SoonMark { percent, time_to_full: Duration::from_secs(seconds) };
     let mut settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(1), VolumeId([2; 16]));
     settings.reserve_bytes = Some(2 << 20);
     settings.marks = MarkSettings {
         reclaim: mark(3, 300),
         throttle: mark(2, 200),
         read_only: mark(1, 100),
-        reclaim_soon: soon(5, 2),
-        throttle_soon: soon(4, 1),
         exit: mark(1, 100),
         ..MarkSettings::default()
     };

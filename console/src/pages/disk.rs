@@ -6,6 +6,7 @@ use plimsoll_advice::taken::Taken;
 use plimsoll_advice::volume::Volume;
 use plimsoll_advice::words::span;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::hold::because;
 
 use crate::links;
 use crate::parts::{Tone, per_mille, percent, rate, size, tag};
@@ -56,7 +57,7 @@ pub(super) fn outlook(volume: &Volume, is_old: bool) -> (String, String) {
         (Some("read-only"), _) if volume.drill_ms.is_some() => ("Full in a drill", "acts as full in a drill"),
         (Some("read-only"), _) if volume.hold_ms.is_some() => ("On hold", "has room again, and is on hold"),
         (Some("read-only"), _) => ("Full", "is full"),
-        _ if !volume.refused_topic_ids.is_empty() => ("Refuses a topic", "refuses a topic that fills it"),
+        _ if !volume.refused_topic_ids.is_empty() => ("Refuses a topic", "refuses a topic"),
         (_, Some(ms)) if ms <= SOON_MS => {
             return (format!("Full in {}", span(ms)), format!("will be full in {}", span(ms)));
         }
@@ -100,7 +101,7 @@ pub(super) fn legend() -> Markup {
             li.ours { "records" }
             li.others { "other files" }
             li.mark.reclaim { "from here on: reclaims" }
-            li.mark.throttle { "stops floods" }
+            li.mark.throttle { "limits the growth of topics" }
             li.mark.read-only { "refuses records" }
         }
     }
@@ -131,7 +132,7 @@ pub(super) fn cause(volume: &Volume, topics: &[Taken]) -> Markup {
             }
             "."
             @for refused in topics.iter().filter(|topic| topic.refused) {
-                " The disk refuses topic " (link(refused)) ", which fills it."
+                " The disk refuses topic " (link(refused)) (because(&refused.refusal)) "."
             }
         }
     }

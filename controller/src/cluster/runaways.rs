@@ -84,7 +84,7 @@ pub(super) fn alerts(state: &ClusterState, spu: SpuId) -> impl Iterator<Item = v
             index: note.since_index,
             since_ms: note.since_ms,
             reason: format!(
-                "it is refused, so that other topics keep the last room{}",
+                "it is refused, because it has grown by more than three times the room that is left{}",
                 written_by(&note.clients)
             ),
             ..v1::Alert::default()

@@ -42,7 +42,7 @@ pub use eligible::remember_eligible;
 pub use former::{longest_log, remember_former, waits_for_former};
 pub use reach::Reach;
 pub use risk::{Candidates, at_risk, candidates, is_clean};
-pub use slow_return::{LeaderMove, VolumeLevels, next_leader_moves};
+pub use slow_return::{LeaderMove, VolumeReports, next_leader_moves};
 
 /// Returns the partition after the rules above. The caller raises the epochs with [`raise_epochs`], so that
 /// all steps of one entry raise them only once.

@@ -1,9 +1,11 @@
-//! Moves of single leaderships: back to the preferred replica, and away from volumes that fill.
+//! Moves of single leaderships: back to the preferred replica, and away from a volume that refuses the topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
+use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::v1::VolumeFacts;
 
 use super::is_eligible;
 use crate::cluster::{ClusterState, Duty, Partition, Replica, SpuState};
@@ -14,8 +16,8 @@ const PARTITIONS_A_MOVE: usize = 500;
 /// Reason of a move back to the first replica.
 const RETURN: &str = "preferred replica is back";
 
-/// Latest known levels of volumes. A volume without a recent report is missing.
-pub type VolumeLevels = BTreeMap<(SpuId, VolumeId), DiskLevel>;
+/// Latest reports of volumes. A volume without a recent report is missing.
+pub type VolumeReports = BTreeMap<(SpuId, VolumeId), VolumeFacts>;
 
 /// A leadership that an entry shall move.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,58 +39,54 @@ impl LeaderMove {
     }
 }
 
-/// Returns the next leaderships to move: one, and one more for each 500 partitions of the cluster. Filling volumes are relieved before leaderships return to preferred
-/// replicas.
+/// Returns the next leaderships to move. All leaders whose volumes refuse their topics leave at once, if their partitions can go on
+/// without them. Returns to preferred replicas are slow: one, and one more for each 500 partitions of the cluster.
 ///
-/// The new leader must be online, eligible, not `damaged`, and on a volume at level Normal or Reclaim. Otherwise it
-/// might soon have to give the leadership away again.
+/// The new leader must be online, eligible, not `damaged`, and on a volume that takes its topic.
 pub fn next_leader_moves(
     state: &ClusterState,
-    levels: &VolumeLevels,
+    volumes: &VolumeReports,
     damaged: &BTreeMap<PartitionId, BTreeSet<SpuId>>,
 ) -> Vec<LeaderMove> {
     let partitions: usize = state.topics().values().map(|topic| topic.partitions.len()).sum();
-    let most = 1 + partitions / PARTITIONS_A_MOVE;
-    let (mut moves, mut preferred) = (Vec::new(), Vec::new());
+    let returns_max = 1 + partitions / PARTITIONS_A_MOVE;
+    let mut moves = Vec::new();
+    let mut returns = Vec::new();
     for (id, topic, partition) in state.partitions() {
         let Some(leader) = partition.leader_spu().and_then(|spu| partition.replica(spu)) else { continue };
+        let report = |replica: &Replica| volumes.get(&(replica.spu, replica.volume));
+        let takes_topic = |facts: &VolumeFacts| {
+            facts.level().known().is_some_and(|level| level < DiskLevel::ReadOnly)
+                && !facts.unknown
+                && !facts.refuses(&id.topic_id.0)
+        };
         let fits = |replica: &&Replica| {
             replica.spu != leader.spu
-                && is_target(state, levels, partition, replica)
+                && may_lead(state, partition, replica)
+                && report(replica).is_some_and(takes_topic)
                 && !damaged.get(&id).is_some_and(|spus| spus.contains(&replica.spu))
         };
-        // Replicas in the reserve keep their leadership: the fill level of the volume does not affect them.
-        let in_reserve = topic.config.offsets_area_bytes > 0;
-        if level(levels, leader) == Some(DiskLevel::Throttle) && !in_reserve {
-            let emptiest =
-                partition.replicas.iter().filter(fits).min_by_key(|replica| level(levels, replica));
-            if let Some(to) = emptiest.map(|replica| replica.spu) {
-                moves.push(LeaderMove {
-                    partition: id,
-                    to,
-                    reason: "volume is filling",
-                    former_leaves: false,
-                });
+        let move_to = |replica: &Replica, reason| LeaderMove {
+            partition: id,
+            to: replica.spu,
+            reason,
+            former_leaves: false,
+        };
+        if report(leader).is_some_and(|facts| facts.refuses(&id.topic_id.0)) {
+            let successors: Vec<_> = partition.replicas.iter().filter(fits).collect();
+            if saturate::<u32>(successors.len()) >= topic.config.min_in_sync {
+                moves.extend(successors.first().map(|first| move_to(first, "volume refuses the topic")));
             }
-        } else if preferred.len() < most {
-            preferred.extend(partition.replicas.first().filter(fits).map(|first| LeaderMove {
-                partition: id,
-                to: first.spu,
-                reason: RETURN,
-                former_leaves: false,
-            }));
+        } else if returns.len() < returns_max {
+            returns.extend(partition.replicas.first().filter(fits).map(|first| move_to(first, RETURN)));
         }
     }
-    moves.into_iter().chain(preferred).take(most).collect()
+    moves.extend(returns);
+    moves
 }
 
-fn is_target(state: &ClusterState, levels: &VolumeLevels, partition: &Partition, replica: &Replica) -> bool {
+fn may_lead(state: &ClusterState, partition: &Partition, replica: &Replica) -> bool {
     is_eligible(state, partition, replica)
         && state.spus().state(replica.spu) == SpuState::Online
         && state.spus().duty(replica.spu) == Duty::Serving
-        && level(levels, replica).is_some_and(|level| level <= DiskLevel::Reclaim)
-}
-
-fn level(levels: &VolumeLevels, replica: &Replica) -> Option<DiskLevel> {
-    levels.get(&(replica.spu, replica.volume)).copied()
 }

@@ -32,13 +32,13 @@ const BYTES_PER_REPLICA: u64 = 1 << 20;
 
 /// The uses that count as even, in the unit of [`Volume::share`].
 #[derive(Clone, Copy)]
-pub(super) struct Band {
+struct Band {
     mean: u128,
     width: u128,
 }
 
 impl Band {
-    pub(super) fn of<'a>(volumes: impl Iterator<Item = &'a Volume>) -> Self {
+    fn of<'a>(volumes: impl Iterator<Item = &'a Volume>) -> Self {
         let mut bytes = 0_u128;
         let mut usable = 0_u128;
         for volume in volumes {
@@ -49,7 +49,7 @@ impl Band {
         Self { mean, width: mean.max(WHOLE) / BAND_ONE_IN }
     }
 
-    pub(super) fn top(self) -> u128 {
+    fn top(self) -> u128 {
         self.mean + self.width
     }
 

@@ -1,9 +1,9 @@
 //! All volumes and partitions with their bytes, as they will be when the running moves have ended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
-use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
+use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1;
 
@@ -15,8 +15,6 @@ use crate::cluster::{ClusterState, Partition, Topic};
 
 /// In an empty cluster, this many replicas count as a full volume. So their numbers decide until there are bytes.
 const EMPTY_REPLICAS_PER_VOLUME: u64 = 1000;
-/// A replica exceeds its limit by some batches. If it has more than this many times its limit, the limit does not hold.
-const OVER_LIMIT_MAX: u64 = 2;
 
 /// The position of a volume in a [`Layout`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -68,10 +66,6 @@ pub(super) struct PlacedPartition {
     pub(super) is_whole: bool,
     /// True if fewer than `min_in_sync` of its replicas take writes now. The replicas that a move adds do not count.
     pub(super) is_stopped: bool,
-    /// True if a volume has stopped its topic as a flood.
-    pub(super) is_flood: bool,
-    /// True if it has a size limit, and is not far above it.
-    pub(super) keeps_limit: bool,
     pub(super) is_moving: bool,
     pub(super) is_placed_by_hand: bool,
     /// An offset store works on full volumes, too, and frees no room when it leaves.
@@ -140,15 +134,10 @@ impl Layout {
             nominal: 1,
         };
         let largest = layout.largest_usable();
-        let floods: BTreeSet<TopicId> =
-            layout.volumes.iter().flat_map(|volume| &volume.floods).copied().collect();
         for (id, topic, partition) in state.partitions() {
             let size = size_of(&reports, id, topic, partition, largest);
             let placed = layout.place(state, &reports, id, topic, partition, size);
-            let is_flood = floods.contains(&id.topic_id);
-            let limit = size_limit(&topic.acting_config(), largest);
-            let keeps_limit = limit.is_some_and(|limit| size.bytes / OVER_LIMIT_MAX <= limit);
-            layout.partitions.push(PlacedPartition { is_flood, keeps_limit, ..placed });
+            layout.partitions.push(placed);
         }
         let sum = |of: fn(&Volume) -> u64| layout.volumes.iter().map(of).fold(0, u64::saturating_add);
         let average = sum(|volume| volume.bytes) / sum(|volume| volume.replicas).max(1);
@@ -209,8 +198,6 @@ impl Layout {
             is_whole: partition.in_sync.len() == partition.replicas.len(),
             is_stopped: before.iter().filter(|(spu, volume)| state.takes_part(*spu, *volume)).count()
                 < min_in_sync,
-            is_flood: false,
-            keeps_limit: false,
             is_moving: moving.is_some(),
             is_placed_by_hand: partition.is_placed_by_hand,
             is_offset_store: topic.config.offsets_area_bytes > 0,

@@ -54,52 +54,6 @@ pub(super) fn end_outages(planning: &mut Planning<'_>) -> bool {
     stopped.is_empty()
 }
 
-/// Brings back the partitions of stopped floods that have a size limit. Each goes only to a volume with room for its whole
-/// limit, so it can't fill that one, too.
-pub(super) fn move_limited_floods(planning: &mut Planning<'_>) {
-    for partition in planning.draft.layout.partition_indexes() {
-        let placed = &planning.draft.layout[partition];
-        if !placed.is_flood || !placed.keeps_limit || placed.is_moving {
-            continue;
-        }
-        for from in refusing_volumes(planning, partition) {
-            let departure = Departure { partition, from };
-            if let Some(to) = lasting_target(planning, departure) {
-                planning.draft.step(departure, to, StepAim::Outage);
-            }
-        }
-    }
-}
-
-/// As many of the volumes that refuse a stopped flood as its partition lacks replicas.
-fn refusing_volumes(planning: &Planning<'_>, partition: PartitionIndex) -> Vec<VolumeIndex> {
-    let layout = &planning.draft.layout;
-    let partition = &layout[partition];
-    let refuses = |volume: &VolumeIndex| {
-        let volume = &layout[*volume];
-        !volume.is_drilled && (!volume.will_take_writes() || volume.floods.contains(&partition.id.topic_id))
-    };
-    let present = partition.volumes().filter(|volume| layout[*volume].condition != Condition::Away);
-    let (mut refusing, taking): (Vec<_>, Vec<_>) = present.partition(refuses);
-    refusing.truncate(partition.min_in_sync.saturating_sub(taking.len()));
-    refusing
-}
-
-/// The best volume that may take the replica, and has room for all that it will grow to.
-fn lasting_target(planning: &Planning<'_>, departure: Departure) -> Option<VolumeIndex> {
-    let draft = &planning.draft;
-    if !draft.has_space() || planning.may_leave(departure, StepAim::Outage).is_err() {
-        return None;
-    }
-    let others = &draft.others(departure);
-    let size = draft.layout[departure.partition].size;
-    let is_allowed = |to: &VolumeIndex| {
-        draft.layout[*to].has_lasting_room(size.expected)
-            && planning.may_arrive(Candidate { departure, others, to: *to, aim: StepAim::Outage }).is_ok()
-    };
-    draft.choose(others, size, draft.layout.volume_indexes().filter(is_allowed))
-}
-
 fn lacking(planning: &Planning<'_>, partition: PartitionIndex) -> usize {
     planning.lacking_copies(&planning.draft.layout[partition])
 }
@@ -108,7 +62,7 @@ fn lacking(planning: &Planning<'_>, partition: PartitionIndex) -> usize {
 fn full_volumes(planning: &Planning<'_>, partition: PartitionIndex) -> Vec<VolumeIndex> {
     let layout = &planning.draft.layout;
     let partition = &layout[partition];
-    if partition.is_offset_store || partition.is_flood {
+    if partition.is_offset_store {
         return Vec::new();
     }
     let is_full = |volume: &VolumeIndex| {
@@ -162,8 +116,7 @@ fn lacks_of_room(planning: &Planning<'_>, stopped: PartitionIndex) -> BTreeMap<V
     let neighbours =
         needed_volumes(planning, stopped).into_iter().flat_map(|from| planning.draft.replicas_on(from));
     let neighbours = neighbours.filter(|departure| frees_room(planning, *departure));
-    let open =
-        layout.volumes_where(|volume| volume.condition <= Condition::Tight && volume.floods.is_empty());
+    let open = layout.volumes_where(|volume| volume.condition <= Condition::Tight);
     let mut lacks = BTreeMap::new();
     for departure in own.chain(neighbours) {
         let others = planning.draft.others(departure);

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use plimsoll_proto::ids::PartitionId;
 
 use super::NodeVolume;
-use super::balance::{Band, balance};
+use super::balance::balance;
 use super::draft::{Departure, Draft, Plan, StepAim, Withheld};
 use super::layout::{Layout, PartitionIndex, VolumeIndex};
-use super::outages::{end_outages, move_limited_floods};
+use super::outages::end_outages;
 use super::outlook::LISTED_MAX;
 use super::relief::{foresee, relieve};
 use super::rules::Hindrance;
@@ -39,7 +39,6 @@ pub fn plan(layout: Layout, aims: &Aims) -> Plan {
     let mut planning = Planning::of(layout, aims);
     planning.rebuild();
     let has_outage = !end_outages(&mut planning);
-    move_limited_floods(&mut planning);
     planning.empty(StepAim::Drain, |volume| volume.is_drained);
     planning.separate_racks(has_outage);
     relieve(&mut planning);
@@ -66,8 +65,6 @@ pub(super) fn plan_drain(mut layout: Layout, is_meant: impl Fn(NodeVolume) -> bo
 pub(super) struct Planning<'a> {
     pub(super) draft: Draft,
     pub(super) aims: &'a Aims,
-    /// Of all volumes in service, also of those that are short of room.
-    pub(super) even_use: Band,
     /// True while the planner looks for the steps that it would take without rests and without an operator's placements.
     pub(super) ignores_holds: bool,
     /// The replicas that count as withheld. Only the first reason for each is listed.
@@ -76,8 +73,7 @@ pub(super) struct Planning<'a> {
 
 impl<'a> Planning<'a> {
     fn of(layout: Layout, aims: &'a Aims) -> Self {
-        let even_use = Band::of(layout.volumes().iter().filter(|volume| volume.is_in_service()));
-        Self { draft: Draft::of(layout), aims, even_use, ignores_holds: false, withheld: BTreeSet::new() }
+        Self { draft: Draft::of(layout), aims, ignores_holds: false, withheld: BTreeSet::new() }
     }
 
     /// Plans the step if the replica may leave and has a target.

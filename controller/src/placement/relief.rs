@@ -30,7 +30,7 @@ pub(super) fn relieve(planning: &mut Planning<'_>) {
     let lack = |volume: &Volume| volume.lack.saturating_sub(volume.leaving);
     for from in short {
         let volume = &planning.draft.layout[from];
-        let would_trim = volume.stored.trimmable > 0 && volume.floods.is_empty() && !volume.is_drilled;
+        let would_trim = volume.stored.trimmable > 0 && !volume.is_drilled;
         let aim = if acts_early && would_trim { StepAim::SpareRecords } else { StepAim::Relief };
         free(planning, from, aim, lack);
         withhold_rest(planning, from, aim, lack(&planning.draft.layout[from]));
@@ -90,9 +90,9 @@ fn withhold_rest(planning: &mut Planning<'_>, from: VolumeIndex, aim: StepAim, m
 /// The replicas whose leaving serves the aim, the smallest gain first.
 fn offers(planning: &Planning<'_>, from: VolumeIndex, aim: StepAim) -> Vec<Offer> {
     let volume = &planning.draft.layout[from];
-    // A replica without bytes frees nothing, but on another volume it takes records again. Beside a flood it does so here.
-    let hinders_all = matches!(aim, StepAim::SpareRecords | StepAim::Relief)
-        && volume.condition >= if volume.floods.is_empty() { Condition::Tight } else { Condition::Full };
+    // A replica without bytes frees nothing, but on another volume it takes records again.
+    let hinders_all =
+        matches!(aim, StepAim::SpareRecords | StepAim::Relief) && volume.condition >= Condition::Tight;
     // If the growth to come would not even fit on the empty volume, moving its present records only makes the use uneven.
     let needs_growers = aim == StepAim::Forecast && volume.excess_with(0) > volume.bytes;
     let offer = |departure: Departure| {
@@ -101,7 +101,7 @@ fn offers(planning: &Planning<'_>, from: VolumeIndex, aim: StepAim) -> Vec<Offer
         if needs_growers && partition.size.expected < GROWER_FACTOR * partition.size.bytes {
             return None;
         }
-        let helps = !partition.is_offset_store && (gain > 0 || (hinders_all && !partition.is_flood));
+        let helps = !partition.is_offset_store && (gain > 0 || hinders_all);
         helps.then_some(Offer { gain, follows: partition.leader != Some(volume.place.0), departure })
     };
     let mut offers: Vec<Offer> = planning.draft.replicas_on(from).filter_map(offer).collect();

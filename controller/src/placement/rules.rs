@@ -19,7 +19,6 @@ pub(super) enum Hindrance {
     NoRoom,
     SameFilesystem,
     SharedRack,
-    FeedsFlood,
     TargetWouldTrim,
     NoLastingRoom,
     FailedBefore,
@@ -42,7 +41,6 @@ impl Hindrance {
             Self::NoRoom => "no volume has room for it",
             Self::SameFilesystem => "the volumes with room are on the same filesystem",
             Self::SharedRack => "two replicas would share a rack",
-            Self::FeedsFlood => "the move would only feed a stopped flood; limit that topic, or add nodes",
             Self::TargetWouldTrim => "its new volume would soon trim records, too",
             Self::NoLastingRoom => "no volume has room for its size limit or its growth",
             Self::FailedBefore => "its last move to the only possible target made no progress",
@@ -88,12 +86,9 @@ impl Planning<'_> {
         let by_hand = partition.is_placed_by_hand && !self.ignores_holds;
         require(partition.can_be_copied, Hindrance::NoSource)?;
         match aim {
-            StepAim::Drain => Ok(()),
+            StepAim::Drain | StepAim::Outage | StepAim::MakeRoom => Ok(()),
             StepAim::Rebuild => {
                 require(!by_hand || self.lacking_copies(partition) > 0, Hindrance::PlacedByHand)
-            }
-            StepAim::Outage | StepAim::MakeRoom => {
-                require(!(by_hand && partition.is_flood), Hindrance::PlacedByHand)
             }
             StepAim::SpareRecords | StepAim::Relief => {
                 require(!partition.is_moving, Hindrance::Moving)?;
@@ -146,14 +141,10 @@ impl Planning<'_> {
         let use_after = target.share(target.bytes.saturating_add(partition.size.bytes));
         let expected = partition.size.expected;
         match aim {
-            StepAim::SpareRecords | StepAim::Relief if partition.is_flood || !source.floods.is_empty() => {
-                require(use_after <= self.even_use.top(), Hindrance::FeedsFlood)?;
-            }
             StepAim::SpareRecords if source.lack <= source.stored.trimmable => {
                 require(use_after <= SPARING_USE_MAX, Hindrance::TargetWouldTrim)?;
             }
             StepAim::Forecast => {
-                require(!partition.is_flood, Hindrance::FeedsFlood)?;
                 require(
                     target.stored.trimmable == 0 || use_after <= SPARING_USE_MAX,
                     Hindrance::TargetWouldTrim,
@@ -228,8 +219,8 @@ impl Planning<'_> {
     pub(super) fn lacking_copies(&self, partition: &PlacedPartition) -> usize {
         let takes_records = |volume: &VolumeIndex| {
             let volume = &self.draft.layout[*volume];
-            match partition.is_offset_store || partition.is_flood {
-                // The first needs no room, and the second would fill any room that it gets.
+            match partition.is_offset_store {
+                // It needs no room.
                 true => volume.condition != Condition::Away,
                 false => volume.will_take_writes() || volume.is_drilled,
             }
@@ -240,8 +231,7 @@ impl Planning<'_> {
 
 /// True if the target of the step may trim records to make room for it. Its node comes to the same result from the metadata.
 fn may_trim(partition: &PlacedPartition, aim: StepAim) -> bool {
-    matches!(aim, StepAim::Rebuild | StepAim::Drain)
-        || (aim == StepAim::Outage && partition.is_stopped && !partition.is_flood)
+    matches!(aim, StepAim::Rebuild | StepAim::Drain) || (aim == StepAim::Outage && partition.is_stopped)
 }
 
 /// True if the expected sizes would exceed the two volumes by more than before. The forecast would undo such a step.

@@ -140,14 +140,13 @@ pub(super) fn why_not(
         _ if facts.unknown => Some("its free space can't be measured".to_owned()),
         None => Some("its level is unknown".to_owned()),
         Some(DiskLevel::Normal) => None,
-        Some(DiskLevel::Reclaim | DiskLevel::Throttle) if only_fills_fast(facts) => None,
+        Some(DiskLevel::Reclaim | DiskLevel::Throttle) if is_above_marks(facts) => None,
         Some(level) => Some(format!("level is {level}")),
     }
 }
 
-/// True if the volume has its level only because it would be full soon at the present rate, while it still
-/// has room. The rate may fall again, so replicas may be placed there.
-fn only_fills_fast(facts: &v1::VolumeFacts) -> bool {
+/// True if the volume has its level only because it has not left it yet. Replicas may be placed there.
+fn is_above_marks(facts: &v1::VolumeFacts) -> bool {
     let of_bytes = matches!(facts.cause(), v1::DiskCause::Bytes | v1::DiskCause::Limit);
     of_bytes && facts.reclaim_enter_bytes > 0 && facts.free_bytes > facts.reclaim_enter_bytes
 }

@@ -47,7 +47,7 @@ pub struct Disk {
     pub foreign: u64,
     /// Disks with the same name share their free space. Empty for a filesystem of its own.
     pub filesystem: String,
-    /// The topics that it has stopped as floods.
+    /// The topics that it refuses because of their growth.
     pub runaways: BTreeSet<TopicId>,
     /// For each topic, the bytes that its replicas here gain in the next hour.
     pub growth: BTreeMap<TopicId, u64>,

@@ -7,10 +7,7 @@
 //!                                                        <---------- room under pressure -------->
 //! ```
 
-use std::collections::BTreeSet;
-
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::v1::{DiskCause, VolumeFacts};
 
 use super::targets::{Readiness, readiness};
@@ -80,8 +77,6 @@ pub(super) struct Volume {
     pub(super) is_drained: bool,
     /// True if an operator lets it pretend to be short of room.
     pub(super) is_drilled: bool,
-    /// The topics that it refuses although it takes others.
-    pub(super) floods: BTreeSet<TopicId>,
     pub(super) stored: Stored,
     /// Bytes that pressure would free for a new replica. 0 if that would not help the volume.
     pub(super) freeable: u64,
@@ -142,7 +137,6 @@ impl Volume {
         let lack = |mark: u64, free: u64| if is_uncounted { u64::MAX } else { mark.saturating_sub(free) };
         let pressure_helps = condition <= Condition::Tight
             && known.drill_ms == 0
-            && known.runaways.is_empty()
             && !matches!(known.cause(), DiskCause::Inodes | DiskCause::Quota);
         let freeable = if pressure_helps { known.freeable_bytes.min(BYTES_MAX) } else { 0 };
         let evictable = stored.evictable.min(freeable);
@@ -154,11 +148,6 @@ impl Volume {
             condition,
             is_drained: state.spus().is_drained(place.0, place.1),
             is_drilled: known.drill_ms > 0,
-            floods: known
-                .runaways
-                .iter()
-                .filter_map(|topic| TopicId::from_slice(&topic.topic_id).ok())
-                .collect(),
             stored: Stored { evictable, ..stored },
             freeable,
             room: (free + evictable).saturating_sub(floor),

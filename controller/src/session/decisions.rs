@@ -258,7 +258,7 @@ impl Decider {
         }
     }
 
-    /// Moves a few leaderships at a time, back to the preferred replica or off a filling volume.
+    /// Moves leaderships back to the preferred replica, or off a volume that refuses their topic.
     fn move_leaders(&mut self, now: Duration, view: &View) {
         let busy = self.leader_moving.as_ref().is_some_and(|moving| !moving.is_finished());
         if busy || now < self.moves_at {
@@ -266,10 +266,10 @@ impl Decider {
         }
         self.moves_at = now.saturating_add(self.shared.settings.leader_move_interval);
         let since = now.saturating_sub(self.shared.settings.facts_fresh);
-        let mut levels = self.shared.facts.levels(since);
-        // A volume without a level gets no leadership.
-        levels.retain(|(spu, _), _| self.reaching.may_lead(&view.state, *spu));
-        let mut next = next_leader_moves(&view.state, &levels, &self.shared.facts.damaged(since));
+        let mut volumes = self.shared.facts.volumes(since);
+        // A volume without a report gets no leadership.
+        volumes.retain(|(spu, _), _| self.reaching.may_lead(&view.state, *spu));
+        let mut next = next_leader_moves(&view.state, &volumes, &self.shared.facts.damaged(since));
         next.retain(|next| self.shared.settings.returns_leaders || !next.is_return());
         let changes = next.into_iter().filter_map(|next| move_leader(view, next));
         let moves: Vec<_> = changes.map(|change| propose(self.shared.clone(), change)).collect();

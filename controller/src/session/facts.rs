@@ -13,7 +13,6 @@ use super::cluster_time::ClockHeard;
 use super::memory::MemoryReport;
 use super::topic_sizes::{Report, TopicSizes};
 use crate::cluster::ClusterState;
-use crate::election::VolumeLevels;
 use crate::placement::{Facts, Sizes};
 
 /// The last heartbeat of one node.
@@ -217,15 +216,6 @@ impl FactsTable {
             .filter_map(|(spu, facts)| {
                 Some(((spu, VolumeId::from_slice(&facts.volume_id).ok()?), facts.clone()))
             })
-            .collect()
-    }
-
-    /// Levels of every volume, as reported since `since`. Volumes whose sensor gives no answer are left out.
-    pub(super) fn levels(&self, since: Duration) -> VolumeLevels {
-        self.volumes(since)
-            .into_iter()
-            .filter(|(_, facts)| !facts.unknown)
-            .filter_map(|(key, facts)| Some((key, facts.level().known()?)))
             .collect()
     }
 }

@@ -130,9 +130,7 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
             return Err(answer::invalid("the list of groups at risk of a volume is too long, or malformed"));
         }
         if !names_topics_well(volume) {
-            return Err(answer::invalid(
-                "a list of growing or slowed topics, or of their clients, is malformed",
-            ));
+            return Err(answer::invalid("a list of growing topics, or of their clients, is malformed"));
         }
         if volume.holds.len() > v1::VolumeFacts::HOLDS_MAX
             || volume.runaways.len() > v1::VolumeFacts::RUNAWAYS_MAX
@@ -215,16 +213,16 @@ pub(super) fn data_paths(volumes: &[v1::VolumeFacts]) -> Vec<(VolumeId, Duration
         .collect()
 }
 
-/// True if the lists of growth, slowing and clients keep their limits.
+/// True if the lists of growth and clients keep their limits.
 fn names_topics_well(volume: &v1::VolumeFacts) -> bool {
-    let slowed = volume.slowing.as_ref().map_or(&[][..], |slowing| &slowing.topic_ids);
     let is_line =
         |name: &String| name.len() <= v1::VolumeFacts::CLIENT_BYTES_MAX && !name.contains(char::is_control);
     let is_short = |named: &v1::TopicClients| named.clients.len() <= v1::VolumeFacts::CLIENTS_MAX;
     let growing = volume.growth.iter().map(|growth| &growth.topic_id);
-    let mut topic_ids = growing.chain(slowed).chain(volume.clients.iter().map(|named| &named.topic_id));
+    let mut topic_ids = growing.chain(volume.clients.iter().map(|named| &named.topic_id));
     volume.growth.len() <= v1::VolumeFacts::GROWTH_MAX
-        && slowed.len().max(volume.clients.len()) <= v1::VolumeFacts::RUNAWAYS_MAX
+        && volume.clients.len() <= v1::VolumeFacts::RUNAWAYS_MAX
+        && volume.runaways.iter().all(|runaway| is_line(&runaway.reason))
         && topic_ids.all(|topic_id| topic_id.len() == 16)
         && volume.clients.iter().all(|named| is_short(named) && named.clients.iter().all(is_line))
 }

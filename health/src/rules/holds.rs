@@ -1,11 +1,13 @@
-//! The topics that fill a volume, and the reasons why their records stay.
+//! The topics that a volume refuses, and the reasons why their records stay.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use plimsoll_host::config::ByteSize;
-use plimsoll_proto::hold::written_by;
-use plimsoll_proto::v1::{DiskLevel, SpaceHold, SpuState, TopicClients, TopicInfo, VolumeFacts};
+use plimsoll_proto::hold::{because, written_by};
+use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::v1::{
+    DiskLevel, ReplicaAssignment, RunawayTopic, SpaceHold, SpuState, TopicClients, TopicInfo, VolumeFacts,
+};
 
 use super::Picture;
 use crate::finding::{Member, Occurrences};
@@ -36,34 +38,50 @@ fn clients(picture: &Picture<'_>, topic_id: &[u8]) -> Vec<String> {
     TopicClients::of(topic_id, picture.status.spus.iter().flat_map(|spu| &spu.volumes))
 }
 
-/// Returns the end of a finding's detail: the topics that a volume slows, and by how much. Empty if it slows none.
-pub(super) fn slowing(picture: &Picture<'_>, facts: &VolumeFacts) -> String {
-    let Some(slowing) = &facts.slowing else { return String::new() };
-    let Some((first, others)) = slowing.topic_ids.split_first() else { return String::new() };
-    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    format!(
-        "; slows topic {}{more} from {}/s to {}/s for at most {}{}",
-        name(picture.topics, first),
-        ByteSize(slowing.before_bytes_per_s),
-        ByteSize(slowing.bytes_per_s),
-        words::span(slowing.left_ms),
-        written_by(&clients(picture, first))
-    )
+/// True if a partition of the topic has too few replicas in sync because volumes refuse the topic.
+fn producers_are_refused(picture: &Picture<'_>, topic_id: &[u8]) -> bool {
+    // Nothing shows that a topic goes on if the caller can't see its partitions.
+    let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == topic_id) else { return true };
+    let refusing = picture.volumes().filter(|(_, facts)| facts.refuses(topic_id));
+    let refusing: Vec<_> = refusing.map(|(spu, facts)| (spu, &facts.volume_id)).collect();
+    let refuses = |replica: &ReplicaAssignment| refusing.contains(&(replica.spu_id, &replica.volume_id));
+    let needed = topic.config.map_or(1, |config| config.min_in_sync.max(1));
+    topic.partitions.iter().any(|partition| {
+        let in_sync = partition.replicas.iter().filter(|replica| partition.in_sync.contains(&replica.spu_id));
+        let taking = in_sync.filter(|replica| !refuses(replica)).count();
+        partition.replicas.iter().any(refuses) && saturate::<u32>(taking) < needed
+    })
 }
 
-/// Adds each topic that volumes refuse because it fills them.
+/// Returns the end of a finding's detail: the topics that a volume refuses while their other replicas take the records.
+pub(super) fn taken_elsewhere(picture: &Picture<'_>, facts: &VolumeFacts) -> String {
+    let elsewhere =
+        facts.runaways.iter().filter(|runaway| !producers_are_refused(picture, &runaway.topic_id));
+    let describe = |runaway: &RunawayTopic| {
+        format!(
+            "; only other replicas take the records of topic {}{}{}",
+            name(picture.topics, &runaway.topic_id),
+            because(&runaway.reason),
+            written_by(&clients(picture, &runaway.topic_id))
+        )
+    };
+    elsewhere.take(NAMED_MAX).map(describe).collect()
+}
+
+/// Adds each topic whose producers are refused because of its growth.
 pub(super) fn runaways(picture: &Picture<'_>, found: &mut Occurrences) {
-    let mut places = BTreeMap::<&Bytes, Vec<(u32, &VolumeFacts, u64)>>::new();
+    let mut places = BTreeMap::<&Bytes, Vec<(u32, &VolumeFacts, &str)>>::new();
     for spu in &picture.status.spus {
         let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { continue };
         for facts in &spu.volumes {
             for runaway in &facts.runaways {
-                places.entry(&runaway.topic_id).or_default().push((info.spu_id, facts, runaway.bytes));
+                places.entry(&runaway.topic_id).or_default().push((info.spu_id, facts, &runaway.reason));
             }
         }
     }
+    places.retain(|topic_id, _| producers_are_refused(picture, topic_id));
     for (topic_id, places) in places {
-        let Some((spu, facts, bytes)) = places.first() else { continue };
+        let Some((spu, facts, reason)) = places.first() else { continue };
         let more = match places.len() - 1 {
             0 => String::new(),
             1 => " and 1 more volume".to_owned(),
@@ -72,9 +90,9 @@ pub(super) fn runaways(picture: &Picture<'_>, found: &mut Occurrences) {
         let hold = facts.holds.iter().find(|held| held.topic_id == topic_id).map(|held| held.hold());
         let hold = hold.unwrap_or(SpaceHold::Retention);
         let detail = format!(
-            "fills spu {spu} {} with {}{more}; its records {}: {}{}",
+            "refused on spu {spu} {}{more}{}; its records {}: {}{}",
             facts.path,
-            ByteSize(*bytes),
+            because(reason),
             hold.in_words(),
             hold.release(),
             written_by(&clients(picture, topic_id))
@@ -90,8 +108,7 @@ pub(super) fn runaways(picture: &Picture<'_>, found: &mut Occurrences) {
 /// The volumes that refuse a topic, and those that keep more of it than of any other.
 fn filled_by(picture: &Picture<'_>, topic_id: &[u8]) -> Vec<Subject> {
     let is_filled = |facts: &VolumeFacts| {
-        facts.runaways.iter().any(|runaway| runaway.topic_id == topic_id)
-            || facts.holds.first().is_some_and(|largest| largest.topic_id == topic_id)
+        facts.refuses(topic_id) || facts.holds.first().is_some_and(|largest| largest.topic_id == topic_id)
     };
     let filled = picture.volumes().filter(|(_, facts)| is_filled(facts));
     filled.map(|(spu, facts)| Subject::of_volume(spu, facts)).collect()

@@ -79,8 +79,8 @@ pub(super) fn look(
             );
         }
         (DiskLevel::Reclaim | DiskLevel::Throttle, _) if is_short => {
-            let slowing = super::holds::slowing(picture, facts);
-            add(Code::DiskNearFull, format!("{}, {room}{rate}{slowing}", words::level(facts.level())));
+            let topics = holds::taken_elsewhere(picture, facts);
+            add(Code::DiskNearFull, format!("{}, {room}{rate}{topics}", words::level(facts.level())));
         }
         (DiskLevel::Failed, _) => add(Code::VolumeFailed, facts.failure.clone()),
         _ if full_in_ms.is_some_and(|ms| ms <= FILLS_SOON_MS) => {
@@ -99,11 +99,9 @@ pub(super) fn look(
     }
 }
 
-/// The level alone does not show a lack of room. A burst raises it early, and the limit on its changes may keep it there.
+/// The level alone does not show a lack of room. The limit on its changes may keep it up.
 fn is_short(facts: &VolumeFacts) -> bool {
-    facts.free_bytes < facts.reclaim_exit()
-        || facts.slowing.is_some()
-        || full_in_ms(facts).is_some_and(|ms| ms < IMMINENT_MS)
+    facts.free_bytes < facts.reclaim_exit() || full_in_ms(facts).is_some_and(|ms| ms < IMMINENT_MS)
 }
 
 /// Returns the end of a finding's detail. Empty unless other files take much of the volume.

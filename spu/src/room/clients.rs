@@ -33,10 +33,6 @@ impl ClientName {
         let text = format!("{address} ({}, {})", quoted("user", user), quoted("client id", client_id));
         Self { hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(&text), text: text.into() }
     }
-
-    pub(super) fn hash(&self) -> u64 {
-        self.hash
-    }
 }
 
 /// Gives the name of one connection. A client may change its id and its user with each request, but hardly ever does.

@@ -6,7 +6,7 @@ use plimsoll_host::config::ByteSize;
 use plimsoll_host::memory::Assessment;
 use plimsoll_proto::batch::BatchError;
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
-use plimsoll_proto::hold::written_by;
+use plimsoll_proto::hold::{because, written_by};
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::numbers::{millis, saturate};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -21,7 +21,7 @@ use crate::replica::ProduceRefusal;
 pub(crate) const READ_ONLY_RETRY: Duration = Duration::from_secs(5);
 const SHORT_RETRY: Duration = Duration::from_millis(200);
 /// No metadata tells producers that a runaway topic has room again, so they must try often.
-const RUNAWAY_RETRY: Duration = Duration::from_secs(1);
+const TOPIC_RETRY: Duration = Duration::from_secs(1);
 /// A node that is out of memory stays so for some seconds.
 const MEMORY_RETRY: Duration = Duration::from_secs(1);
 
@@ -317,18 +317,19 @@ pub(crate) fn topic_full(name: &str, held: v1::HeldTopic) -> ErrorDetail {
         held.limit_bytes,
         held.holder().in_words(&group)
     );
-    let refusal = ErrorDetail::not_written(Reason::TopicFull, message).retry_after(RUNAWAY_RETRY);
+    let refusal = ErrorDetail::not_written(Reason::TopicFull, message).retry_after(TOPIC_RETRY);
     ErrorDetail { limit: held.limit_bytes, group: held.group, ..refusal }
 }
 
 /// DISK_FULL for the topic that fills a volume.
-pub(crate) fn runaway(disk: v1::DiskDetail, clients: &[String]) -> ErrorDetail {
+pub(crate) fn refused_topic(disk: v1::DiskDetail, reason: &str, clients: &[String]) -> ErrorDetail {
     let v1::DiskDetail { topic, path, spu_id, .. } = &disk;
     let message = format!(
-        "topic '{topic}' fills volume {path} of SPU {spu_id}, which keeps its last room for other topics; limit this topic, or free space there; reads still work{}",
+        "volume {path} of SPU {spu_id} is short of room, and refuses topic '{topic}'{}; free space there, or limit the topic; reads still work{}",
+        because(reason),
         written_by(clients)
     );
-    ErrorDetail::not_written(Reason::DiskFull, message).retry_after(RUNAWAY_RETRY).on_disk(disk)
+    ErrorDetail::not_written(Reason::DiskFull, message).retry_after(TOPIC_RETRY).on_disk(disk)
 }
 
 /// MEMORY_PRESSURE: a bounded list is full.

@@ -62,7 +62,7 @@ pub struct SpuSettings {
     pub reclaim_percent: u64,
     /// The same limit in bytes, which takes precedence on large volumes. Default "100GiB".
     pub reclaim_bytes_max: ByteSize,
-    /// Free share of a volume, in percent, below which floods are stopped. Default 10; more than
+    /// Free share of a volume, in percent, below which topics that grow much are refused. Default 10; more than
     /// `read_only_percent`.
     pub throttle_percent: u64,
     /// The same limit in bytes, which takes precedence on large volumes. Default "50GiB".

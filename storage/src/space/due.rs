@@ -19,11 +19,7 @@ pub(super) fn due(
     facts: &Facts,
     marks: &Marks,
 ) -> Option<(DiskLevel, LevelCause)> {
-    if let Some(cause) = shortage(level, facts, marks, already) {
-        return Some((level, LevelCause::Disk(cause)));
-    }
-    let soon = marks.soon(level, facts.free_bytes, facts.time_to_full, already);
-    soon.then_some((level, LevelCause::FillingFast))
+    shortage(level, facts, marks, already).map(|cause| (level, LevelCause::Disk(cause)))
 }
 
 /// Returns the worst level that the marks ask for. For `current` and all better levels the exit mark counts,

@@ -2,7 +2,7 @@
 //! out.
 //!
 //! ```text
-//!              free below a mark, or full soon: at once
+//!              free below a mark: at once
 //!   Normal ---> Reclaim ---> Throttle ---> ReadOnly( full -> [held] -> probing )      any -> Failed
 //!      ^-----------^------------^--------------------------------------'canary passed
 //!              free at the exit mark, within the budget of changes          left only by reopening
@@ -31,10 +31,6 @@ const CANARY_DEADLINE: Duration = Duration::from_secs(5);
 /// is back.
 const CANARY_RETRY_FIRST: Duration = Duration::from_millis(100);
 const CANARY_RETRY_MAX: Duration = Duration::from_secs(1);
-/// A level that was entered because the volume fills fast lasts at least this long after the last sample that
-/// said so, unless there is plenty of room. The deletions at that level make the volume look as if it no longer
-/// fills, and without this time one fill would change the level again and again.
-const FILLING_LASTS: Duration = Duration::from_secs(5);
 /// Shortest time between two commands to reclaim.
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -43,8 +39,6 @@ const RECLAIM_INTERVAL: Duration = Duration::from_millis(200);
 pub enum LevelCause {
     /// A resource is short, or a recovery is held back.
     Disk(DiskCause),
-    /// The volume fills so fast that it will be full soon.
-    FillingFast,
     /// The free space is unknown. The volume must not act as if it had plenty.
     Unknown,
     /// The device failed.
@@ -193,8 +187,6 @@ pub struct LevelMachine {
     attempts: u64,
     unclassified: u32,
     reclaimed_at: Option<Duration>,
-    /// The last sample that asked for the current level because the volume fills fast.
-    filling_at: Option<Duration>,
     budget: ChangeBudget,
 }
 
@@ -214,7 +206,6 @@ impl LevelMachine {
             attempts: 0,
             unclassified: 0,
             reclaimed_at: None,
-            filling_at: None,
             budget: ChangeBudget::default(),
         }
     }
@@ -266,17 +257,11 @@ impl LevelMachine {
     fn on_sample(&mut self, marks: &Marks, now: Duration, commands: &mut Vec<Command>) {
         match self.state {
             State::Open { level, .. } => match wanted(level, &self.facts, marks) {
-                (to, cause) if to == level => {
-                    self.state = State::Open { level, cause };
-                    self.note_filling(now);
-                }
+                (to, cause) if to == level => self.state = State::Open { level, cause },
                 (DiskLevel::ReadOnly, cause) => self.enter(read_only(cause), now, commands),
                 (to, cause) if to > level => self.enter(State::Open { level: to, cause }, now, commands),
                 (to, cause) => {
-                    if self.still_fills(marks, now) {
-                        return;
-                    }
-                    // Near the early mark, a steady load would use up the budget, and leave none for real room.
+                    // Near the mark, a steady load would use up the budget, and leave none for real room.
                     let is_marginal = level == DiskLevel::Reclaim && !marks.is_roomy(self.facts.free_bytes);
                     if self.budget.improvement_at(to, now) <= now
                         && (!is_marginal || self.budget.has_spare(now))
@@ -295,21 +280,6 @@ impl LevelMachine {
                 }
             }
             State::Failed { .. } => {}
-        }
-    }
-
-    /// True if the volume filled fast a moment ago, and has not got the room that would make this harmless.
-    ///
-    /// The mark of Reclaim counts for Throttle, too. A reclaim ends right at the mark of Throttle, so each trim would
-    /// leave that level, and the next records would enter it again.
-    fn still_fills(&self, marks: &Marks, now: Duration) -> bool {
-        self.filling_at.is_some_and(|at| now.saturating_sub(at) < FILLING_LASTS)
-            && marks.soon(DiskLevel::Reclaim, self.facts.free_bytes, Some(Duration::ZERO), true)
-    }
-
-    fn note_filling(&mut self, now: Duration) {
-        if matches!(self.state, State::Open { cause: Some(LevelCause::FillingFast), .. }) {
-            self.filling_at = Some(now);
         }
     }
 
@@ -410,8 +380,6 @@ impl LevelMachine {
         debug_assert_ne!(from, to, "a change changes");
         self.since = now;
         self.reclaimed_at = None;
-        self.filling_at = None;
-        self.note_filling(now);
         self.budget.record_change(now);
         let free_bytes = self.facts.free_bytes;
         commands.push(Command::Changed(Transition { from, to, cause: self.cause(), at: now, free_bytes }));

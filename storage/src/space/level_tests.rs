@@ -106,67 +106,11 @@ fn inodes_have_the_same_levels() {
 }
 
 #[test]
-fn filling_fast_enters_early_and_leaves_at_twice_the_time() {
+fn the_speed_of_a_fill_changes_no_level() {
     let mut machine = machine(ROOM);
-    let mut at = |free, seconds: u64, now| {
-        let soon = Facts { time_to_full: Some(s(seconds)), ..facts(free) };
-        machine.handle(Event::Sample(soon), &marks(), s(now));
-        machine.level()
-    };
-    assert_eq!(at(29_999_999, 599, 1), DiskLevel::Reclaim);
-    assert_eq!(at(29_999_999, 1199, 2), DiskLevel::Reclaim);
-    assert_eq!(at(29_999_999, 1200, 6), DiskLevel::Reclaim);
-    assert_eq!(at(29_999_999, 1200, 7), DiskLevel::Normal);
-    assert_eq!(at(19_999_999, 59, 8), DiskLevel::Throttle);
-}
-
-#[test]
-fn deletions_during_a_fast_fill_do_not_change_the_level_again_and_again() {
-    let mut machine = machine(ROOM);
-    let mut changes = Vec::new();
-    // Every second sample comes after a deletion, and looks as if the volume no longer fills.
-    for step in 0..200_u64 {
-        let now = Duration::from_millis(100 * step);
-        let soon = Facts { time_to_full: step.is_multiple_of(2).then_some(s(30)), ..facts(25_000_000) };
-        for command in machine.handle(Event::Sample(soon), &marks(), now) {
-            if let Command::Changed(change) = command {
-                changes.push(change.to);
-            }
-        }
-    }
-    assert_eq!(changes, [DiskLevel::Reclaim]);
-    sample(&mut machine, 30_000_000, s(20));
-    assert_eq!(machine.level(), DiskLevel::Normal, "room ends it at once");
-}
-
-#[test]
-fn trims_to_the_goal_of_a_reclaim_do_not_use_up_the_budget_of_changes() {
-    let mut machine = machine(ROOM);
-    for step in 0..200_u64 {
-        let free = if step.is_multiple_of(2) { 19_000_000 } else { 22_000_000 };
-        let soon = Facts { time_to_full: Some(s(30)), ..facts(free) };
-        machine.handle(Event::Sample(soon), &marks(), Duration::from_millis(100 * step));
-        assert_eq!(machine.level(), DiskLevel::Throttle, "step {step}");
-    }
-    sample(&mut machine, 22_000_000, s(25));
+    let fast = Facts { time_to_full: Some(s(1)), ..facts(15_000_000) };
+    machine.handle(Event::Sample(fast), &marks(), s(1));
     assert_eq!(machine.level(), DiskLevel::Normal);
-}
-
-#[test]
-fn filling_fast_counts_to_the_byte_and_to_the_second() {
-    for (free, seconds, level) in [
-        (30_000_000, 599, DiskLevel::Normal),
-        (29_999_999, 600, DiskLevel::Normal),
-        (29_999_999, 599, DiskLevel::Reclaim),
-        (20_000_000, 59, DiskLevel::Reclaim),
-        (19_999_999, 60, DiskLevel::Reclaim),
-        (19_999_999, 59, DiskLevel::Throttle),
-    ] {
-        let mut machine = machine(ROOM);
-        let soon = Facts { time_to_full: Some(s(seconds)), ..facts(free) };
-        machine.handle(Event::Sample(soon), &marks(), s(1));
-        assert_eq!(machine.level(), level, "{free} bytes, {seconds} s");
-    }
 }
 
 #[test]

@@ -8,8 +8,6 @@
 //!   ReadOnly is left at enter + a sixteenth of the last room, which is the distance to the mark of Throttle
 //! ```
 
-use std::time::Duration;
-
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::numbers::saturate;
 
@@ -32,30 +30,15 @@ impl Mark {
     }
 }
 
-/// A level that is entered early because the disk fills fast.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SoonMark {
-    /// The level is entered early only if less than this percentage of the capacity is free.
-    pub percent: u64,
-    /// The level is entered if the disk will be full in less than this time, and left at twice this time.
-    pub time_to_full: Duration,
-}
-
 /// Configured marks. They apply to volumes of all sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MarkSettings {
     /// With fewer free bytes, the volume is at Reclaim and deletes data. Default 15 %, at most 100 GiB.
     pub reclaim: Mark,
-    /// With fewer free bytes, floods are stopped and leaders move. Default 10 %, at most 50 GiB.
+    /// With fewer free bytes, topics that grow much are refused. Default 10 %, at most 50 GiB.
     pub throttle: Mark,
     /// With fewer free bytes, produce requests are refused. Default 5 %, at most 20 GiB.
     pub read_only: Mark,
-    /// Enters Reclaim before its mark is reached. Default: less than 30 % free, and full in less than 10
-    /// minutes.
-    pub reclaim_soon: SoonMark,
-    /// Enters Throttle before its mark is reached. Default: less than 20 % free, and full in less than 60
-    /// seconds.
-    pub throttle_soon: SoonMark,
     /// Distance from the enter mark to the exit mark of Reclaim and Throttle. Default 5 %, at most 20 GiB.
     pub exit: Mark,
     /// Free inodes that are kept for each active replica. Default 3, because a new segment needs three files.
@@ -66,13 +49,10 @@ pub struct MarkSettings {
 
 impl Default for MarkSettings {
     fn default() -> Self {
-        let soon = |percent, seconds| SoonMark { percent, time_to_full: Duration::from_secs(seconds) };
         Self {
             reclaim: Mark { percent: 15, bytes_max: 100 * GIB },
             throttle: Mark { percent: 10, bytes_max: 50 * GIB },
             read_only: Mark { percent: 5, bytes_max: 20 * GIB },
-            reclaim_soon: soon(30, 600),
-            throttle_soon: soon(20, 60),
             exit: Mark { percent: 5, bytes_max: 20 * GIB },
             inodes_per_replica: 3,
             base_bytes_max: u64::MAX,
@@ -102,7 +82,7 @@ pub enum MarksInvalid {
         upper: &'static str,
         /// Value of this mark.
         upper_value: u64,
-        /// `%`, `bytes` or `seconds`.
+        /// `%` or `bytes`.
         unit: &'static str,
     },
     /// The volume is smaller than [`MarkSettings::CAPACITY_MIN`]. Its levels would be too close together.
@@ -133,8 +113,6 @@ impl MarkSettings {
             ("read-only", self.read_only.percent),
             ("throttle", self.throttle.percent),
             ("reclaim", self.reclaim.percent),
-            ("throttle-soon", self.throttle_soon.percent),
-            ("reclaim-soon", self.reclaim_soon.percent),
             ("exit", self.exit.percent),
         ];
         for (mark, percent) in named {
@@ -146,13 +124,7 @@ impl MarkSettings {
         in_order("%", ("read-only", low.percent), ("throttle", middle.percent))?;
         in_order("%", ("throttle", middle.percent), ("reclaim", high.percent))?;
         in_order("bytes", ("read-only", low.bytes_max), ("throttle", middle.bytes_max))?;
-        in_order("bytes", ("throttle", middle.bytes_max), ("reclaim", high.bytes_max))?;
-        let (fast, slow) = (self.throttle_soon, self.reclaim_soon);
-        in_order("%", ("throttle", middle.percent), ("throttle-soon", fast.percent))?;
-        in_order("%", ("reclaim", high.percent), ("reclaim-soon", slow.percent))?;
-        in_order("%", ("throttle-soon", fast.percent), ("reclaim-soon", slow.percent))?;
-        let seconds = |soon: SoonMark| soon.time_to_full.as_secs();
-        in_order("seconds", ("throttle-soon", seconds(fast)), ("reclaim-soon", seconds(slow)))
+        in_order("bytes", ("throttle", middle.bytes_max), ("reclaim", high.bytes_max))
     }
 }
 
@@ -214,8 +186,6 @@ pub struct Marks {
     base_bytes: u64,
     bytes: [Band; 3],
     inodes: [Band; 3],
-    soon_bytes: [u64; 2],
-    soon_time: [Duration; 2],
 }
 
 /// The levels that have marks, from best to worst.
@@ -245,15 +215,7 @@ impl Marks {
         in_order("bytes", ("read-only", bytes[2].enter), ("throttle", bytes[1].enter))?;
         in_order("bytes", ("throttle", bytes[1].enter), ("reclaim", bytes[0].enter))?;
         in_order("bytes", ("reclaim exit", bytes[0].exit), ("capacity", capacity))?;
-        let soon = |soon: SoonMark| percent_of(capacity, soon.percent) + raise;
-        Ok(Self {
-            shape,
-            base_bytes: capacity,
-            bytes,
-            inodes: inode_bands(settings, shape),
-            soon_bytes: [soon(settings.reclaim_soon), soon(settings.throttle_soon)],
-            soon_time: [settings.reclaim_soon.time_to_full, settings.throttle_soon.time_to_full],
-        })
+        Ok(Self { shape, base_bytes: capacity, bytes, inodes: inode_bands(settings, shape) })
     }
 
     /// Returns marks with the ReadOnly mark lowered by `bytes`, but at most by
@@ -300,34 +262,15 @@ impl Marks {
         self.inodes[index(level)]
     }
 
-    /// With fewer free bytes, logs keep closely to their size limits. This lies above the early mark of Throttle, so that
-    /// records beyond the limits do not delay producers.
+    /// With fewer free bytes, logs keep closely to their size limits. This lies a quarter above the exit of Reclaim, so that
+    /// records beyond the limits cause no level.
     pub fn close_fit_bytes(&self) -> u64 {
-        (self.soon_bytes[1] / 4 * 5).max(self.bytes(DiskLevel::Reclaim).exit)
+        self.bytes(DiskLevel::Reclaim).exit / 4 * 5
     }
 
-    /// True if the free space is half as much again as any mark of Reclaim, the early one included.
+    /// True if the free space is half as much again as the exit of Reclaim.
     pub(super) fn is_roomy(&self, free: u64) -> bool {
-        free / 3 * 2 >= self.soon_bytes[0].max(self.bytes(DiskLevel::Reclaim).exit)
-    }
-
-    /// True if the level is due because the disk fills fast. A level that was entered already (`already`) is
-    /// left at twice its time.
-    pub(super) fn soon(
-        &self,
-        level: DiskLevel,
-        free: u64,
-        time_to_full: Option<Duration>,
-        already: bool,
-    ) -> bool {
-        let slot = match level {
-            DiskLevel::Reclaim => 0,
-            DiskLevel::Throttle => 1,
-            DiskLevel::Normal | DiskLevel::ReadOnly | DiskLevel::Failed => return false,
-        };
-        let mark = self.soon_time[slot];
-        let mark = if already { mark * 2 } else { mark };
-        free < self.soon_bytes[slot] && time_to_full.is_some_and(|left| left < mark)
+        free / 3 * 2 >= self.bytes(DiskLevel::Reclaim).exit
     }
 }
 
@@ -436,21 +379,6 @@ mod tests {
         ] {
             assert_eq!(band.holds(free, already), holds, "{free} {already}");
         }
-    }
-
-    #[test]
-    fn soon_is_left_at_twice_its_time() {
-        let marks = Marks::new(&MarkSettings::default(), shape(100_000_000)).unwrap();
-        let ms = |ms| Some(Duration::from_millis(ms));
-        let reclaim = |free, left, already| marks.soon(DiskLevel::Reclaim, free, left, already);
-        assert!(reclaim(29_999_999, ms(599_999), false));
-        assert!(!reclaim(30_000_000, ms(599_999), false));
-        assert!(!reclaim(29_999_999, ms(600_000), false));
-        assert!(reclaim(29_999_999, ms(1_199_999), true));
-        assert!(!reclaim(29_999_999, ms(1_200_000), true));
-        assert!(!reclaim(29_999_999, None, true));
-        assert!(marks.soon(DiskLevel::Throttle, 19_999_999, ms(59_999), false));
-        assert!(!marks.soon(DiskLevel::ReadOnly, 1, ms(1), false));
     }
 
     #[test]

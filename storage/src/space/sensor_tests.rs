@@ -144,16 +144,6 @@ fn a_drill_ends_when_it_becomes_earnest() {
 }
 
 #[test]
-fn a_volume_that_only_fills_fast_is_not_short_and_can_have_a_drill() {
-    let mut sensor = sensor(25 * MB);
-    sensor.observe(Observation::Sample(sample(24 * MB)), own(), at(1000));
-    assert_eq!((sensor.view().level, sensor.is_short()), (DiskLevel::Reclaim, false));
-    sensor.drill(Some(Drill { free_bytes: 2 * MB, until: at(60_000) }));
-    sensor.observe(Observation::Sample(sample(24 * MB)), own(), at(2000));
-    assert_eq!(sensor.view().level, DiskLevel::ReadOnly);
-}
-
-#[test]
 fn a_borrowed_mark_comes_back_by_itself() {
     let mut sensor = sensor(80 * MB);
     sensor.borrow(Some(Borrowed { bytes: 3 * MB, until: at(10_000) }));

@@ -36,9 +36,7 @@ impl LevelView {
     pub fn disk_cause(&self) -> DiskCause {
         match self.cause {
             Some(LevelCause::Disk(cause)) => cause,
-            Some(LevelCause::FillingFast | LevelCause::Unknown | LevelCause::Failure(_)) | None => {
-                self.facts.scarce
-            }
+            Some(LevelCause::Unknown | LevelCause::Failure(_)) | None => self.facts.scarce,
         }
     }
 

@@ -259,6 +259,7 @@ impl SpaceAccounts {
         self.running_reclaim = RunningReclaim { bytes_to_come };
     }
 
+    #[cfg(test)]
     pub(crate) fn bytes_to_come(&self) -> u64 {
         self.running_reclaim.bytes_to_come
     }
@@ -272,9 +273,9 @@ impl SpaceAccounts {
         self.deletions
     }
 
-    /// True while deletions are about to free room.
-    pub fn is_freeing(&self) -> bool {
-        self.bytes_to_come() > 0 || self.pending_bytes() > 0
+    /// True while a drill pretends that space is short.
+    pub fn is_drilled(&self) -> bool {
+        self.sensor.running().is_some()
     }
 
     /// True if the free space is below the mark of Reclaim. During a drill, the pretended free space counts.

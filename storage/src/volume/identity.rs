@@ -6,7 +6,7 @@
 //! filesystem 8 (see [`MountIdentity`]), boot id as text. All integers are big-endian.
 //!
 //! The byte 255 and the feature level (4) follow, except in files of version 0.1. That byte is no text, so version 0.1 refuses
-//! the directory before it changes it. The rest of the payload lists the topics that the node refuses here: topic id 16, size 8.
+//! the directory before it changes it. The rest of the payload lists the smallest sizes of topics at the level throttle: topic id 16, size 8.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut};
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, SpuId, TopicId, VolumeId};
 
-use super::OpenError;
+use super::{OpenError, Volume};
 use crate::fs::{Disk, DiskError, MountIdentity, OpenMode};
 use crate::recovery::PARTITIONS_DIR;
 use crate::slots::SlotFile;
@@ -32,8 +32,6 @@ const LOSS_UNTOLD: u8 = 16;
 const UNTAKEN: u8 = 32;
 /// Ends the boot id if a feature level follows.
 const LEVEL_FOLLOWS: u8 = 255;
-/// So many stopped topics fit into the slots that exist. Larger slots would need free space.
-const STOPPED_MAX: usize = 150;
 
 /// Identity of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,8 +104,8 @@ pub(super) struct RunState {
     pub(super) mount: MountIdentity,
     /// The files of the directory may use the formats of this level.
     pub(super) feature_level: FeatureLevel,
-    /// The topics that fill the volume and are refused, each with its size at the stop.
-    pub(super) stopped: BTreeMap<TopicId, u64>,
+    /// The sizes from which the growth of topics counts.
+    pub(super) smallest_sizes: BTreeMap<TopicId, u64>,
 }
 
 impl RunState {
@@ -124,7 +122,7 @@ impl RunState {
         out.put_slice(&boot[..boot.len().min(BOOT_ID_BYTES_MAX)]);
         out.put_u8(LEVEL_FOLLOWS);
         out.put_u32(self.feature_level.to_wire());
-        for (topic, bytes) in self.stopped.iter().take(STOPPED_MAX) {
+        for (topic, bytes) in self.smallest_sizes.iter().take(Volume::SMALLEST_SIZES_MAX) {
             out.put_slice(&topic.0);
             out.put_u64(*bytes);
         }
@@ -146,7 +144,7 @@ impl RunState {
         let boot_id = std::str::from_utf8(parts.next()?).ok()?.to_owned();
         let mut rest = parts.next().unwrap_or(&[0; 4]);
         let level = rest.try_get_u32().ok()?;
-        let next_stopped = || {
+        let next_size = || {
             let mut topic = [0; 16];
             rest.try_copy_to_slice(&mut topic).ok()?;
             Some((TopicId(topic), rest.try_get_u64().ok()?))
@@ -159,7 +157,7 @@ impl RunState {
             taken,
             mount: MountIdentity { boot_id, mount_id, instance: 0 },
             feature_level: FeatureLevel::from_wire(level),
-            stopped: std::iter::from_fn(next_stopped).collect(),
+            smallest_sizes: std::iter::from_fn(next_size).collect(),
         })
     }
 }
@@ -319,17 +317,17 @@ impl RunRecord {
         Ok(())
     }
 
-    pub(crate) fn stopped(&self) -> &BTreeMap<TopicId, u64> {
-        &self.state.stopped
+    pub(crate) fn smallest_sizes(&self) -> &BTreeMap<TopicId, u64> {
+        &self.state.smallest_sizes
     }
 
     /// After an error, the next write of the file has the list.
-    pub(crate) fn store_stopped(
+    pub(crate) fn store_smallest_sizes(
         &mut self,
         disk: &dyn Disk,
-        stopped: &BTreeMap<TopicId, u64>,
+        smallest_sizes: &BTreeMap<TopicId, u64>,
     ) -> Result<(), DiskError> {
-        self.state.stopped.clone_from(stopped);
+        self.state.smallest_sizes.clone_from(smallest_sizes);
         if self.may_rewrite() { self.file.write(disk, &self.state) } else { Ok(()) }
     }
 
@@ -375,17 +373,23 @@ mod tests {
     }
 
     #[test]
-    fn stopped_topics_are_stored_on_a_full_disk_and_survive_a_crash() {
+    fn smallest_sizes_are_stored_on_a_full_disk_and_survive_a_crash() {
         let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 20));
         let (mut volume, _) = opened(&disk);
         volume.cx.run.state.taken = true;
         volume.cx.run.state.mount.boot_id = "b".repeat(BOOT_ID_BYTES_MAX);
         volume.raise_feature_level(FeatureLevel::NEWEST).expect("written");
         disk.take_all_bytes();
-        let stopped: BTreeMap<_, _> = (0..=255).map(|id| (TopicId([id; 16]), u64::from(id))).collect();
-        volume.store_stopped_topics(&stopped).expect("it needs no room");
+        let smallest_sizes: BTreeMap<_, _> = (0..=255).map(|id| (TopicId([id; 16]), u64::from(id))).collect();
+        volume.store_smallest_sizes(&smallest_sizes).expect("it needs no room");
         drop(volume);
-        assert!(opened(&disk).0.stopped_topics().iter().eq(stopped.iter().take(STOPPED_MAX)));
+        assert!(
+            opened(&disk)
+                .0
+                .smallest_sizes()
+                .iter()
+                .eq(smallest_sizes.iter().take(Volume::SMALLEST_SIZES_MAX))
+        );
     }
 
     #[test]

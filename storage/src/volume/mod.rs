@@ -235,21 +235,24 @@ impl Volume {
         })
     }
 
-    /// The topics that were [stored as stopped](Self::store_stopped_topics), in this run or before.
-    pub fn stopped_topics(&self) -> &BTreeMap<TopicId, u64> {
-        self.cx.run.stopped()
+    /// So many sizes fit into the slots that exist. Larger slots would need free space.
+    pub const SMALLEST_SIZES_MAX: usize = 150;
+
+    /// The sizes that were [stored](Self::store_smallest_sizes), in this run or before.
+    pub fn smallest_sizes(&self) -> &BTreeMap<TopicId, u64> {
+        self.cx.run.smallest_sizes()
     }
 
-    /// Stores up to 150 topics that the owner refuses, each with a size. Needs no space, and does nothing without a change.
+    /// Stores the sizes from which the growth of topics counts. Needs no space, and does nothing without a change.
     ///
     /// # Errors
     /// The error of the disk. A restart may then find the earlier list.
-    pub fn store_stopped_topics(&mut self, stopped: &BTreeMap<TopicId, u64>) -> Result<(), DiskError> {
-        if self.stopped_topics() == stopped {
+    pub fn store_smallest_sizes(&mut self, sizes: &BTreeMap<TopicId, u64>) -> Result<(), DiskError> {
+        if self.smallest_sizes() == sizes {
             return Ok(());
         }
         self.call(|Self { cx, .. }| {
-            let stored = cx.run.store_stopped(cx.disk.as_ref(), stopped);
+            let stored = cx.run.store_smallest_sizes(cx.disk.as_ref(), sizes);
             cx.reported(stored)
         })
     }

@@ -324,7 +324,6 @@ fn make(
 ) -> Result<RunState, DiskError> {
     let mount = disk.mount_identity();
     let feature_level = FeatureLevel::OLDEST;
-    let stopped = Default::default();
     let state = RunState {
         identity,
         clean: true,
@@ -333,7 +332,7 @@ fn make(
         taken,
         mount,
         feature_level,
-        stopped,
+        smallest_sizes: Default::default(),
     };
     disk.create_dir(PARTITIONS_DIR)?;
     file.write(disk, &state)?;

@@ -27,7 +27,6 @@ STAY_S = 8
 LONG_WAY_S = 15
 # JVMs start slowly on a busy machine.
 START_MAX_S = 90
-# After a sudden large file, a volume seems to fill fast. It is at a worse level until that is forgotten.
 LEVEL_MAX_S = 90
 # The last records of a stay get this time to arrive, before the disks change again.
 STRAGGLERS_MAX_S = 3

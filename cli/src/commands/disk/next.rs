@@ -56,7 +56,7 @@ mod tests {
             text,
             "at the current rate, the cluster\n\
              spu 7 /data: deletes expired records now, moves replicas where there is room in 1 min 0 s, \
-             may slow producers in 1 min 40 s, refuses producers in 2 min 30 s\n\n"
+             limits the growth of topics in 1 min 40 s, refuses records in 2 min 30 s\n\n"
         );
         assert_eq!(lines([(&volume, &[][..])].into_iter(), None), "");
     }

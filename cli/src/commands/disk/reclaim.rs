@@ -104,7 +104,7 @@ fn text(plan: &Plan) -> String {
         text.push_str(&format!("; the target needs {missing} more, but nothing else may be deleted"));
     }
     text.push('\n');
-    text.extend(plan.recovery.iter().map(|words| format!("the volume is read-only, and {words}\n")));
+    text.extend(plan.recovery.iter().map(|words| format!("the volume {words}\n")));
     if let Some(others) = plan.others_bytes.filter(|bytes| *bytes > plan.capacity_bytes / OTHERS_PART) {
         text.push_str(&format!(
             "other files take {} there: Plimsoll can't delete them; find them on that host with `du -xh`\n",

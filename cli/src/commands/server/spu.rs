@@ -102,7 +102,7 @@ const KEYS: &[Key] = &[
         "throttle_percent",
         Kind::Percent,
         "above read_only_percent",
-        "Free share of a volume below which the node stops floods and gives up its leaders",
+        "Free share of a volume below which the node refuses topics that grow much",
     ),
     key("throttle_bytes_max", Kind::Size, "", "The same mark in bytes; the smaller of the two counts"),
     key(

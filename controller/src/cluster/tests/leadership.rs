@@ -148,8 +148,7 @@ fn leaders_move_only_to_eligible_replicas() {
 #[test]
 fn leaders_return_one_at_a_time_when_their_first_replica_is_well() {
     let mut cluster = Cluster::with_topic();
-    let mut levels: crate::election::VolumeLevels =
-        (1..=3).map(|spu| ((SpuId(spu), crate::cluster::testing::volume(spu)), DiskLevel::Normal)).collect();
+    let mut levels = reports(DiskLevel::Normal);
     let next = |cluster: &Cluster, levels: &_| {
         next_leader_moves(&cluster.state, levels, &[].into()).pop().map(|m| m.to.0)
     };
@@ -166,22 +165,39 @@ fn leaders_return_one_at_a_time_when_their_first_replica_is_well() {
     let one = (SpuId(1), crate::cluster::testing::volume(1));
     for (level, expected) in [
         (Some(DiskLevel::Reclaim), Some(1)),
-        (Some(DiskLevel::Throttle), None),
+        (Some(DiskLevel::Throttle), Some(1)),
         (Some(DiskLevel::ReadOnly), None),
         (None, None),
     ] {
         levels.remove(&one);
-        levels.extend(level.map(|level| (one, level)));
+        levels.extend(level.map(|level| (one, report(level))));
         assert_eq!(next(&cluster, &levels), expected, "{level:?}");
     }
-    levels.insert(one, DiskLevel::Normal);
+    levels.insert(one, report(DiskLevel::Normal));
     cluster.done(cluster.spu_state(1, SpuState::Online, SpuState::Suspect));
     assert_eq!(next(&cluster, &levels), None, "1 is not online");
+}
 
-    // Relief: the leader is on a volume that fills, so its leadership moves to the volume with the most room.
-    levels.insert((SpuId(2), crate::cluster::testing::volume(2)), DiskLevel::Throttle);
-    levels.insert((SpuId(3), crate::cluster::testing::volume(3)), DiskLevel::Reclaim);
-    assert_eq!(next(&cluster, &levels), Some(3));
+fn report(level: DiskLevel) -> v1::VolumeFacts {
+    v1::VolumeFacts { level: v1::DiskLevel::from(level).into(), ..Default::default() }
+}
+
+pub(super) fn reports(level: DiskLevel) -> crate::election::VolumeReports {
+    (1..=3).map(|spu| ((SpuId(spu), crate::cluster::testing::volume(spu)), report(level))).collect()
+}
+
+#[test]
+fn a_leader_leaves_only_a_volume_that_refuses_its_topic_and_only_if_the_others_can_go_on() {
+    let mut cluster = Cluster::of(3);
+    cluster.create_topic("t", TOPIC, &[&[1, 2, 3][..]; 5], 2);
+    for (refusing, leaders) in [(&[][..], &[][..]), (&[2], &[]), (&[1], &[2; 5]), (&[1, 2], &[])] {
+        let mut volumes = reports(DiskLevel::Throttle);
+        for (_, facts) in volumes.iter_mut().filter(|((spu, _), _)| refusing.contains(&spu.0)) {
+            facts.runaways.push(v1::RunawayTopic { topic_id: TOPIC.to_bytes(), ..Default::default() });
+        }
+        let moves = next_leader_moves(&cluster.state, &volumes, &[].into());
+        assert_eq!(moves.iter().map(|next| next.to.0).collect::<Vec<_>>(), leaders, "{refusing:?}");
+    }
 }
 
 #[test]
@@ -250,9 +266,19 @@ fn a_large_cluster_moves_several_leaderships_at_a_time() {
     for (partitions, moves) in [(499, 1), (1000, 3)] {
         let mut cluster = Cluster::of(3);
         cluster.create_topic("t", crate::cluster::testing::TOPIC, &vec![&[1, 2, 3][..]; partitions], 2);
-        let level = |spu| if spu == 1 { DiskLevel::Throttle } else { DiskLevel::Normal };
-        let levels =
-            (1..=3).map(|spu| ((SpuId(spu), crate::cluster::testing::volume(spu)), level(spu))).collect();
+        for index in 0..10 {
+            let partition =
+                cluster.state.partition(plimsoll_proto::ids::PartitionId { topic_id: TOPIC, index }).unwrap();
+            cluster.done(Change::MoveLeader(v1::MoveLeader {
+                topic_id: TOPIC.to_bytes(),
+                partition: index,
+                partition_epoch: partition.partition_epoch.0,
+                leader: 2,
+                leader_incarnation: cluster.incarnation(2),
+                ..Default::default()
+            }));
+        }
+        let levels = reports(DiskLevel::Normal);
         assert_eq!(next_leader_moves(&cluster.state, &levels, &[].into()).len(), moves);
     }
 }

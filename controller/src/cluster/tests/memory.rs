@@ -4,7 +4,7 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::{self, SpuDuty, entry::Change};
 
-use crate::cluster::testing::{Cluster, TOPIC, volume};
+use crate::cluster::testing::{Cluster, TOPIC};
 use crate::cluster::{ClusterState, Mismatch, RULES_VERSION};
 use crate::election::next_leader_moves;
 
@@ -14,7 +14,7 @@ fn lack(cluster: &mut Cluster, spu: u32) {
 
 /// The nodes to which leaderships would return now.
 fn returns(cluster: &Cluster) -> Vec<u32> {
-    let levels = (1..=3).map(|spu| ((SpuId(spu), volume(spu)), DiskLevel::Normal)).collect();
+    let levels = super::leadership::reports(DiskLevel::Normal);
     next_leader_moves(&cluster.state, &levels, &Default::default()).iter().map(|next| next.to.0).collect()
 }
 

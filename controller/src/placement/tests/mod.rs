@@ -1,9 +1,9 @@
 mod balance;
 mod drains;
-mod floods;
 mod new_partitions;
 mod properties;
 mod rebuilds;
+mod refused;
 mod requested;
 mod rest;
 mod room;

@@ -3,21 +3,19 @@
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, DiskLevel, entry::Change};
 
-use super::floods::stop;
 use crate::placement::relocate;
 use crate::placement::testing::{World, place};
 
 #[test]
 fn nothing_makes_room_for_a_partition_that_will_fit_nowhere() {
-    for (is_flood, volumes) in [(true, [4, 5, 6]), (false, [4, 5, 6]), (false, [4, 104, 204])] {
+    for (bytes, volumes) in [(905, [4, 5, 6]), (960, [4, 5, 6]), (960, [4, 104, 204])] {
         let mut world = World::of(&[1000; 3]);
         world.set(|settings| settings.balances = false);
         volumes.into_iter().for_each(|volume| world.add(volume, 1000, ""));
-        let large = world.topic(&[&[1, 2, 3]], if is_flood { 905 } else { 960 });
-        stop(&mut world, large, if is_flood { &[1, 2, 3] } else { &[] });
+        world.topic(&[&[1, 2, 3]], bytes);
         world.topic_with(&[&[4]], 0, |entry| entry.config.as_mut().unwrap().offsets_area_bytes = 16);
         world.topic(&volumes.each_ref().map(std::slice::from_ref), 30);
-        world.topic(&[&[4][..]; 2], if is_flood { 0 } else { 30 });
+        world.topic(&[&[4][..]; 2], if bytes == 905 { 0 } else { 30 });
         world.settle();
         assert_eq!(world.started, [], "{volumes:?}");
     }
@@ -36,7 +34,7 @@ fn others_make_room_if_a_stopped_partition_then_fits() {
 
 #[test]
 fn nothing_moves_for_room_or_bytes_within_one_filesystem() {
-    // In the second case the filesystem fills fast, and is between the reclaim mark and the floor.
+    // In the second case the filesystem has not left its level yet, and is between the reclaim mark and the floor.
     for (foreign, level) in [(100, None), (320, Some(DiskLevel::Throttle))] {
         let mut world = World::of(&[1000; 4]);
         for disk in world.disks.values_mut() {

@@ -3,7 +3,6 @@
 use plimsoll_proto::v1::{self, SpuDuty, entry::Change};
 
 use super::drains::drain;
-use super::floods::stop;
 use crate::placement::testing::World;
 
 fn by_hand(entry: &mut v1::CreateTopicEntry) {
@@ -13,7 +12,7 @@ fn by_hand(entry: &mut v1::CreateTopicEntry) {
 /// Makes a cluster in which a move is withheld.
 type Setting = fn(&mut World);
 
-const SETTINGS: [(Setting, &str); 10] = [
+const SETTINGS: [(Setting, &str); 9] = [
     (
         |world| {
             world.topic(&[&[1, 2, 3]], 10);
@@ -67,14 +66,6 @@ const SETTINGS: [(Setting, &str); 10] = [
         "placed by hand",
     ),
     (|world| _ = world.topic_with(&[&[1], &[1], &[1]], 200, by_hand), "placed by hand"),
-    (
-        |world| {
-            let flood = world.topic(&[&[1]], 700);
-            world.disk(1).foreign = 205;
-            stop(world, flood, &[1]);
-        },
-        "flood",
-    ),
     (
         |world| {
             world.start(2, "a");

@@ -47,7 +47,7 @@ fn a_flood_is_one_finding_and_one_page() {
     let mut world = well();
     require_both_copies(&mut world);
     world.partition().in_sync = vec![1];
-    for (spu, level) in world.status.spus.iter_mut().zip([DiskLevel::ReadOnly, DiskLevel::Throttle]) {
+    for (spu, level) in world.status.spus.iter_mut().zip([DiskLevel::Throttle; 2]) {
         let facts = &mut spu.volumes[0];
         facts.level = level.into();
         facts.free_bytes = GIB;
@@ -55,21 +55,16 @@ fn a_flood_is_one_finding_and_one_page() {
         facts.holds.push(HeldSpace { topic_id: runaway().topic_id, ..Default::default() });
     }
     world.facts().runaways.push(runaway());
-    let all = [
-        "TOPIC_FILLS_DISK",
-        "DISK_FULL",
-        "PARTITION_BELOW_MIN_IN_SYNC",
-        "PARTITION_REFUSES",
-        "DISK_NEARFULL",
-        "RECLAIM_BLOCKED",
-    ];
+    let all = ["TOPIC_FILLS_DISK", "PARTITION_BELOW_MIN_IN_SYNC", "DISK_NEARFULL", "RECLAIM_BLOCKED"];
     assert_eq!(shown(&world), [all]);
-    let committed = [("DISK_FULL", DISK_OF_1), ("TOPIC_FILLS_DISK", "topic orders")];
-    assert_eq!(sent(&world, &committed), ["TOPIC_FILLS_DISK topic orders"]);
-    assert_eq!(
-        sent(&world, &committed[..1])[0],
-        "DISK_FULL spu 1 /data",
-        "a cause without an alert hides none"
+    let committed = [("TOPIC_FILLS_DISK", "topic orders"), ("DISK_FULL", DISK_OF_1)];
+    assert_eq!(sent(&world, &committed[..1]), ["TOPIC_FILLS_DISK topic orders"]);
+    assert!(sent(&world, &[]).len() > 1, "a cause without an alert hides none");
+
+    world.facts().level = DiskLevel::ReadOnly.into();
+    assert!(
+        sent(&world, &committed).contains(&format!("DISK_FULL {DISK_OF_1}")),
+        "now all topics are refused"
     );
 }
 

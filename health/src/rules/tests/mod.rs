@@ -31,7 +31,12 @@ fn held(is_full: bool) -> HeldTopic {
 }
 
 fn runaway() -> RunawayTopic {
-    RunawayTopic { topic_id: vec![9; 16].into(), bytes: GIB, is_new: false }
+    RunawayTopic {
+        topic_id: vec![9; 16].into(),
+        bytes: GIB,
+        is_new: false,
+        reason: "it has grown".to_owned(),
+    }
 }
 
 /// The controllers give the lead to the other node in the same entry.
@@ -276,7 +281,9 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         }),
         (Code::TieringStopped, |w| w.facts().remote.get_or_insert_default().stopped_job = "x".to_owned()),
         (Code::DiskFull, |w| level(w, DiskLevel::ReadOnly, DiskCause::Bytes, GIB)),
-        (Code::TopicFillsDisk, |w| w.facts().runaways.push(runaway())),
+        (Code::TopicFillsDisk, |w| {
+            w.status.spus.iter_mut().for_each(|spu| spu.volumes[0].runaways.push(runaway()));
+        }),
         (Code::DiskInodes, |w| level(w, DiskLevel::Reclaim, DiskCause::Inodes, 60 * GIB)),
         (Code::DiskNearFull, |w| level(w, DiskLevel::Reclaim, DiskCause::Bytes, 14 * GIB)),
         (Code::DiskFillsSoon, |w| w.facts().forecast.get_or_insert_default().read_only_in_ms = Some(60_000)),
@@ -491,14 +498,13 @@ fn a_topic_that_fills_several_disks_is_one_member_with_its_hold() {
         });
     }
     let [finding] = &world.findings()[..] else { panic!("{:?}", world.findings()) };
-    let told =
-        "orders: fills spu 1 /data with 1GiB and 1 more volume; its records are not read by an active group";
+    let told = "orders: refused on spu 1 /data and 1 more volume: it has grown; its records are not read by an active group";
     assert!(finding.summary.starts_with(told), "{}", finding.summary);
     assert_eq!(finding.next, "plimsoll topic describe orders");
 }
 
 #[test]
-fn a_slowed_or_stopped_topic_is_named_with_the_clients_that_another_node_knows() {
+fn a_finding_about_a_refused_topic_tells_what_its_producers_get_and_names_them() {
     let mut world = well();
     level(&mut world, DiskLevel::Throttle, DiskCause::Bytes, 9 * GIB);
     let topic_id = runaway().topic_id;
@@ -506,17 +512,18 @@ fn a_slowed_or_stopped_topic_is_named_with_the_clients_that_another_node_knows()
         plimsoll_proto::v1::TopicClients { topic_id: topic_id.clone(), clients: vec!["app".to_owned()] };
     world.status.spus[1].volumes[0].clients.push(named);
     world.facts().runaways.push(runaway());
-    world.facts().slowing = Some(plimsoll_proto::v1::VolumeSlowing {
-        topic_ids: vec![topic_id],
-        bytes_per_s: 32 << 20,
-        before_bytes_per_s: GIB,
-        left_ms: 12_000,
-    });
+    let figures = ": it has grown";
+    let writers = "; it is written by app";
     let findings = world.findings();
-    let summary = |code: &str| &findings.iter().find(|finding| finding.code == code).expect(code).summary;
-    let slowed = "; slows topic orders from 1GiB/s to 32MiB/s for at most 12 s; it is written by app";
-    assert!(summary("DISK_NEARFULL").ends_with(slowed), "{findings:?}");
-    assert!(summary("TOPIC_FILLS_DISK").ends_with("; it is written by app"), "{findings:?}");
+    let [nearly_full] = &findings[..] else { panic!("{findings:?}") };
+    assert_eq!(nearly_full.code, "DISK_NEARFULL");
+    let told = format!("; only other replicas take the records of topic orders{figures}{writers}");
+    assert!(nearly_full.summary.ends_with(&told), "{findings:?}");
+
+    world.partition().in_sync = vec![1];
+    let refused = world.findings().remove(0);
+    assert_eq!(refused.code, "TOPIC_FILLS_DISK");
+    assert!(refused.summary.contains(figures) && refused.summary.ends_with(writers), "{refused:?}");
 }
 
 #[test]

@@ -19,7 +19,7 @@ impl Leader {
         self.followers.iter().find(|(spu, it)| it.room == room && self.counts(**spu)).map(|(spu, _)| *spu)
     }
 
-    /// A follower whose volume this topic fills.
+    /// A follower whose volume refuses this topic.
     pub fn stopped_follower(&self) -> Option<SpuId> {
         self.term.other_nodes().find(|spu| self.is_stopped(*spu))
     }
@@ -27,12 +27,12 @@ impl Leader {
     /// True if the partition could go on without this leader, because enough followers in sync have room.
     pub fn has_successor(&self) -> bool {
         let has_room = |(spu, progress): &(&SpuId, &Progress)| {
-            self.term.in_sync.contains(spu) && progress.level < DiskLevel::Throttle && !self.is_stopped(**spu)
+            self.term.in_sync.contains(spu) && progress.level < DiskLevel::ReadOnly && !self.is_stopped(**spu)
         };
         self.followers.iter().filter(has_room).count() >= self.term.min_in_sync.max(1)
     }
 
-    /// False for a follower that must get no records, because this topic fills its volume. It still gets the uncommitted
+    /// False for a follower that must get no records, because its volume refuses this topic. It still gets the uncommitted
     /// ones if they wait for it.
     pub fn serves(&self, spu: SpuId) -> bool {
         let can_commit = || !self.acknowledges() && !self.lacks(spu);
@@ -51,7 +51,8 @@ impl Leader {
         !self.counts(spu) && (self.is_full(spu) || now.saturating_sub(heard_at) > self.lag_max)
     }
 
-    pub(super) fn is_stopped(&self, spu: SpuId) -> bool {
+    /// True if the volume of this follower refuses the topic.
+    pub fn is_stopped(&self, spu: SpuId) -> bool {
         self.followers.get(&spu).is_some_and(|progress| progress.room == ReplicaRoom::Stopped)
     }
 

@@ -1,11 +1,11 @@
-//! Uncommitted records have a bound, and a topic that fills a volume stops only itself. Time is simulated.
+//! Uncommitted records have a bound, and a volume that is short of room refuses the topics that grow much. Time is simulated.
 
 use std::time::Duration;
 
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::{self, Acks, DiskLevel, ErrorDetail, Reason, SpaceHold};
 
-use crate::room::{ClientNames, SLOWING_MAX};
+use crate::room::ClientNames;
 use crate::runtime::testing::{
     PARTITION, TestCluster, batch, config, job, produce_when_led, restart, simulated,
 };
@@ -15,6 +15,7 @@ const DISK_BYTES: u64 = 64 << 20;
 const RECORD_BYTES: usize = 128 << 10;
 /// Number of such records that would fill a disk.
 const DISK_RECORDS: u64 = 512;
+const BLOCK_BYTES: u64 = 4096;
 const STEP: Duration = Duration::from_millis(50);
 /// The partition of a second topic, which has the same replicas.
 const SMALL: PartitionId = PartitionId { topic_id: TopicId([8; 16]), index: 0 };
@@ -32,7 +33,7 @@ fn simulate(config: v1::TopicConfig, test: impl AsyncFnOnce(World)) -> impl Futu
         let first = cluster.image.topics[&PARTITION.topic_id].clone();
         let small = v1::TopicInfo { topic_id: SMALL.topic_id.to_bytes(), name: "small".to_owned(), ..first };
         cluster.image.topics.insert(SMALL.topic_id, small);
-        // A directory stores its stops behind its level.
+        // A directory stores the sizes of its topics behind its level.
         cluster.image.feature_level = plimsoll_proto::feature::FeatureLevel::NEWEST;
         cluster.publish();
         let world = World { cluster, followers_fetch: true };
@@ -131,7 +132,10 @@ async fn a_flood_spills_and_waits_although_the_upload_of_a_larger_topic_would_ma
             assert_eq!(written, Ok(()));
         }
         let facts = world.facts(1);
-        assert!(facts.free_bytes > facts.reclaim_enter_bytes, "{facts:?}");
+        assert!(
+            facts.free_bytes > facts.read_only_enter_bytes.midpoint(facts.throttle_enter_bytes),
+            "{facts:?}"
+        );
         let named = facts.remote.unwrap().spilling_topic_ids;
         assert_eq!(named, [SMALL.topic_id.to_bytes(), PARTITION.topic_id.to_bytes()]);
     })
@@ -178,6 +182,9 @@ async fn a_topic_at_its_limit_goes_on_for_ever_beside_a_flood() {
         let small = world.cluster.image.topics.get_mut(&SMALL.topic_id).unwrap();
         small.config.get_or_insert_default().retention_bytes = 1 << 20;
         world.cluster.publish();
+        for _ in 0..10 {
+            assert_eq!(world.write(SMALL, RECORD_BYTES).await, Ok(()));
+        }
         world.flood().await;
         for _ in 0..2 * DISK_RECORDS {
             assert_eq!(world.write(SMALL, RECORD_BYTES).await, Ok(()));
@@ -260,7 +267,7 @@ async fn a_former_run_of_a_follower_stops_no_topic() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_outlasts_a_restart_of_the_node() {
+async fn a_refusal_outlasts_a_restart_of_the_node() {
     simulate(config(1, 1), async |mut world| {
         world.flood().await;
         restart(&mut world.cluster, 1, |_| {}).await;
@@ -281,26 +288,52 @@ async fn a_stop_outlasts_a_restart_of_the_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_level_throttle_delays_only_a_fast_writer_whose_partition_can_go_on_elsewhere() {
-    // One record in each step. The room lasts for three minutes with the smaller ones, and for 20 s with the larger ones.
-    for (replicas, record_bytes, is_slowed) in [(2, 500, false), (1, 6000, false), (2, 6000, true)] {
-        simulate(config(replicas, 1), async |world| {
-            let other_bytes = world.facts(1).free_bytes - DISK_BYTES * 98 / 1000;
-            world.cluster.node(1).disk.take_bytes(other_bytes);
+async fn a_refused_topic_goes_on_with_the_amount_that_the_refusal_names_and_not_with_less() {
+    for fullest in [1, 2] {
+        simulate(config(2, 2), async |world| {
+            let disk = &world.cluster.node(fullest).disk;
+            disk.take_bytes(DISK_BYTES * 3 / 4);
             world.steps(40).await;
-            assert_eq!(world.facts(1).level(), DiskLevel::Throttle);
-            let clock = &world.cluster.host.clock;
-            let began = clock.now();
-            for _ in 0..100 {
-                assert_eq!(world.write(PARTITION, record_bytes).await, Ok(()));
-            }
-            let delay = (clock.now() - began).saturating_sub(100 * STEP);
-            assert_eq!(delay > 10 * STEP, is_slowed, "{delay:?} with {replicas} x {record_bytes}");
-            let slowing = world.facts(1).slowing;
-            assert_eq!(slowing.is_some(), is_slowed);
-            assert!(slowing.is_none_or(|slowing| slowing.topic_ids == [PARTITION.topic_id.to_bytes()]));
-            assert!(delay <= SLOWING_MAX);
+            world.flood().await;
+            world.steps(40).await;
+            let facts = world.facts(fullest);
+            let quarter = (facts.throttle_enter_bytes - facts.read_only_enter_bytes) / 4;
+            let room = facts.free_bytes - facts.read_only_enter_bytes;
+            assert!(room.abs_diff(quarter) <= 2 * RECORD_BYTES as u64, "{facts:?}");
+
+            let message = world.write(PARTITION, 1).await.unwrap_err().message;
+            let (_, named) = message.split_once("takes records again with ").expect(&message);
+            let named = named.split(' ').next().unwrap();
+            assert!(message.contains(&facts.runaways[0].reason), "{message}");
+            assert_eq!(
+                facts.recovery,
+                format!("refuses a topic, which takes records again with {named} more")
+            );
+            let named: plimsoll_host::config::ByteSize = named.parse().unwrap();
+            disk.release_bytes(named.0 - 2 * BLOCK_BYTES);
+            world.steps(40).await;
+            assert_eq!(world.write(PARTITION, 1).await.unwrap_err().reason(), Reason::DiskFull);
+            disk.release_bytes(3 * BLOCK_BYTES);
+            world.steps(40).await;
+            assert_eq!(world.write(PARTITION, 1).await, Ok(()));
         })
         .await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_level_throttle_delays_no_writer() {
+    simulate(config(2, 1), async |world| {
+        let other_bytes = world.facts(1).free_bytes - DISK_BYTES * 98 / 1000;
+        world.cluster.node(1).disk.take_bytes(other_bytes);
+        world.steps(40).await;
+        assert_eq!(world.facts(1).level(), DiskLevel::Throttle);
+        let clock = &world.cluster.host.clock;
+        let began = clock.now();
+        for _ in 0..100 {
+            assert_eq!(world.write(PARTITION, 6000).await, Ok(()));
+        }
+        assert!(clock.now() - began <= 110 * STEP);
+    })
+    .await;
 }

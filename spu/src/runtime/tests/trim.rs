@@ -246,11 +246,7 @@ fn assignments(cluster: &TestCluster, nodes: &[u32]) -> Vec<v1::ReplicaAssignmen
 
 /// Three nodes. Only the first two have the partition.
 async fn with_a_spare_node(config: v1::TopicConfig) -> TestCluster {
-    tuned_with_a_spare_node(config, VolumeTuning::default()).await
-}
-
-async fn tuned_with_a_spare_node(config: v1::TopicConfig, tuning: VolumeTuning) -> TestCluster {
-    let mut cluster = TestCluster::on(simulated(), 3, DISK_BYTES, config, tuning).await;
+    let mut cluster = TestCluster::on(simulated(), 3, DISK_BYTES, config, VolumeTuning::default()).await;
     cluster.image.spus.values_mut().for_each(|node| node.set_duty(v1::SpuDuty::Serving));
     cluster.change(|partition| {
         partition.replicas.truncate(2);
@@ -307,16 +303,9 @@ async fn only_a_move_that_cannot_wait_makes_its_target_trim() {
     }
 }
 
-fn without_early_marks() -> VolumeTuning {
-    let mut tuning = VolumeTuning::default();
-    tuning.marks.reclaim_soon.percent = tuning.marks.reclaim.percent + 1;
-    tuning.marks.throttle_soon.percent = tuning.marks.throttle.percent + 1;
-    tuning
-}
-
 /// Returns the start of another log on the target of a move for balance that does not fit.
-async fn start_beside_a_move_for_balance(tuning: VolumeTuning) -> u64 {
-    let mut cluster = tuned_with_a_spare_node(trimmed(2, 1), tuning).await;
+async fn start_beside_a_move_for_balance() -> u64 {
+    let mut cluster = with_a_spare_node(trimmed(2, 1)).await;
     let replicas = assignments(&cluster, &[3]);
     let topic = cluster.image.topics.get_mut(&PARTITION.topic_id).unwrap();
     let first = topic.partitions[0].clone();
@@ -333,8 +322,7 @@ async fn start_beside_a_move_for_balance(tuning: VolumeTuning) -> u64 {
     write(&cluster, (1, PARTITION), 2 * RECORDS).await;
     write(&cluster, (3, partition(1)), RECORDS).await;
     cluster.node(3).disk.take_bytes(DISK_BYTES * 3 / 20);
-    // The trend of the target forgets these writes, so that only the copy counts.
-    steps(&cluster, 1200).await;
+    steps(&cluster, 40).await;
     begin_move(&mut cluster, v1::MoveCause::Balance);
     steps(&cluster, 200).await;
     assert!(ends(&cluster, 3, PARTITION).await.1 > RECORDS, "the copy has not come near the mark");
@@ -344,24 +332,15 @@ async fn start_beside_a_move_for_balance(tuning: VolumeTuning) -> u64 {
 #[tokio::test(start_paused = true)]
 async fn a_move_for_balance_trims_no_other_log_of_its_target() {
     simulate(async {
-        assert_eq!(start_beside_a_move_for_balance(without_early_marks()).await, 0);
+        assert_eq!(start_beside_a_move_for_balance().await, 0);
     })
     .await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_fast_move_for_balance_causes_no_trims_through_the_early_marks() {
-    simulate(async {
-        assert_eq!(start_beside_a_move_for_balance(VolumeTuning::default()).await, 0);
-    })
-    .await;
-}
-
-/// A fast copy causes pressure above the reclaim mark, by the early mark. A slow one must pass the mark for that.
 #[tokio::test(start_paused = true)]
 async fn a_rebuild_passes_the_reclaim_mark_if_no_early_mark_causes_pressure() {
     simulate(async {
-        let mut cluster = tuned_with_a_spare_node(trimmed(2, 2), without_early_marks()).await;
+        let mut cluster = with_a_spare_node(trimmed(2, 2)).await;
         write(&cluster, (1, PARTITION), 2 * RECORDS).await;
         cluster.node(3).disk.take_bytes(DISK_BYTES * 2 / 5);
         begin_move(&mut cluster, v1::MoveCause::Rebuild);

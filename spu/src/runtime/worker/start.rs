@@ -151,7 +151,7 @@ impl Start {
         };
         let context = Context::new(host.clock.clone(), shared, place.clone(), self.control, self.log_budget);
         let activity = context.activity.clone();
-        let mut accounts = RoomAccounts::new(&volume);
+        let mut accounts = RoomAccounts::default();
         let mut logs = LocalLogs::new(context, volume);
         accounts.adopt_all(&mut logs);
         logs.doubts.after_open(&logs.volume, recovery);

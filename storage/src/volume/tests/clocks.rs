@@ -73,8 +73,6 @@ fn live_an_hour(level: DiskLevel, free_percent: u64, mut clock: WallClock) {
         volume.observe(Observation::Sample(disk.space().unwrap()), now);
         append(&mut volume, 1, now, clock.ms(now));
         volume.tick(now, clock.ms(now), &ReplicaGuards::new());
-        // At first the fill itself looked as if the disk would soon be full. By now only the free space
-        // counts.
         if minute == 30 {
             assert!(volume.level().level >= level, "{what}: {:?}", volume.level());
         }

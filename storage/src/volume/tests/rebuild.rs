@@ -88,14 +88,14 @@ fn an_idle_log_with_uncertain_records_keeps_neither_the_feature_level_nor_a_stop
     volume.rebuild(LATER, WALL_MS).unwrap();
     volume.tick(LATER, WALL_MS, &ReplicaGuards::new());
 
-    let stopped = BTreeMap::from([(TopicId([7; 16]), 1000)]);
+    let sizes = BTreeMap::from([(TopicId([7; 16]), 1000)]);
     volume.raise_feature_level(FeatureLevel::NEWEST).unwrap();
-    volume.store_stopped_topics(&stopped).unwrap();
+    volume.store_smallest_sizes(&sizes).unwrap();
     drop(volume);
 
     let (volume, report) = open(shared(&disk), LATER);
     assert_eq!(volume.feature_level(), FeatureLevel::NEWEST);
-    assert_eq!(volume.stopped_topics(), &stopped);
+    assert_eq!(volume.smallest_sizes(), &sizes);
     assert!(report.device_failed, "the records are still uncertain");
 }
 

@@ -1,5 +1,7 @@
 //! The last phase of a run checks progress: some faults stay for good, producers overfill the disks, and nobody makes room.
 //!
+//! It begins with a [trial of the last room](last_room).
+//!
 //! 1. Within [`PROGRESS_MAX`], each partition takes a record if enough nodes [truly have room](oracle), whether they hold it
 //!    or not. For a flooded topic without a limit, only the nodes that hold it count. Each replica on such a node is in sync,
 //!    unless the node has stopped it with another flood.
@@ -9,6 +11,7 @@
 //!    no more than its dry run says. Then all partitions must take records.
 
 mod events;
+mod last_room;
 mod oracle;
 mod plan;
 mod remedies;
@@ -90,11 +93,14 @@ struct Aftermath<'a> {
 /// The faults and the workloads.
 impl Aftermath<'_> {
     async fn run(&mut self) -> Result<(), Problem> {
+        self.observer.told.borrow_mut().witness.lasting.insert(Trouble::Room);
+        self.observer.client.admin().moves().pause(true).await?;
+        Box::pin(last_room::judge(self.observer)).await?;
         // A move that an operator has cancelled holds the others back for longer than a run.
         self.observer.client.admin().moves().pause(false).await?;
         let _abandoned = self.abandon_transaction().await?;
         let events = Events::from_now(self.observer);
-        self.observer.told.borrow_mut().witness.lasting.extend([Trouble::SmallDisks, Trouble::Room]);
+        self.observer.told.borrow_mut().witness.lasting.insert(Trouble::SmallDisks);
         let free_bytes = self.begin_faults().await;
         self.flood_limited_topic(free_bytes).await?;
         self.use_keys(free_bytes).await?;

@@ -134,26 +134,26 @@ async fn move_replica(observer: &Observer) -> Result<(), Problem> {
     place(observer, TOPIC, &[NEW_SPU], async || ask(observer).await.map(drop)).await
 }
 
-/// A steady load keeps a topic at its size limit, near the early mark of reclaim. The disk can't fill.
+/// A steady load keeps a topic at its size limit, with three tenths of the disk free. The disk can't fill.
 async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a topic at its size limit");
     // On the other nodes, topics without a limit have grown until a moment ago. Their disks might really fill.
     let disk = observer.told.borrow().truth.disks()[&Node::Spu(NEW_SPU)].clone();
-    let early_mark_bytes = troubles::capacity_bytes(&disk) * 3 / 10;
+    let left_bytes = troubles::capacity_bytes(&disk) * 3 / 10;
     let volume = read_identity(&disk)?.ok_or("the disk has no volume")?.volume_id;
     // The node counts the blocks as free that it has allocated and not used.
     let facts = observer.told.borrow().machines.nodes[&Node::Spu(NEW_SPU)].volume_facts();
     let facts =
         facts.iter().find(|facts| facts.volume_id == volume.to_bytes()).ok_or("the volume is gone")?;
-    let to_mark_bytes = facts.free_bytes.saturating_sub(early_mark_bytes);
-    // A log exceeds its limit by up to a sixteenth, so the free space swings around the mark.
-    let limit_bytes = (to_mark_bytes - to_mark_bytes / 64).max(MIB);
+    let taken_bytes = facts.free_bytes.saturating_sub(left_bytes);
+    // A log exceeds its limit by up to a sixteenth, so the free space swings.
+    let limit_bytes = (taken_bytes - taken_bytes / 64).max(MIB);
     let producer = create(observer, NEW_SPU, limit_bytes).await?;
     relocations::relocate(observer, TOPIC, volume).await?;
     // The topic grows so fast that the planner could take it for a small one, and move it to another node.
     let moves = observer.client.admin().moves();
     moves.pause(true).await?;
-    for _ in 0..to_mark_bytes / (RECORDS_PER_S * RECORD_BYTES as u64) {
+    for _ in 0..taken_bytes / (RECORDS_PER_S * RECORD_BYTES as u64) {
         write(&producer, RECORDS_PER_S).await?;
     }
     let clock = &observer.host.clock;

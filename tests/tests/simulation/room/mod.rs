@@ -1,6 +1,6 @@
 //! The rules for room, the forecast and the planner together, over three simulated weeks, on disks from 1 GiB to 16 TB.
 //!
-//! The model counts bytes and stores none. Its oracle knows which topics it has made flood. `PLIMSOLL_SEED` repeats one run.
+//! The model counts bytes and stores none. Its oracle works out the rule as the manual states it. `PLIMSOLL_SEED` repeats one run.
 
 #![allow(clippy::unwrap_used, reason = "a test stops where something is not as it must be")]
 
@@ -40,7 +40,7 @@ struct Run {
 /// The situations that the runs have reached.
 #[derive(Debug, Default)]
 struct Reached {
-    stopped_floods: usize,
+    refusals: usize,
     judged_forecasts: usize,
     moves: usize,
 }
@@ -64,7 +64,7 @@ impl Run {
             Event::Restart(number) => {
                 if let Some(volume) = self.volumes.get_mut(&number) {
                     volume.rules.restart(&self.world, &self.story);
-                    volume.ledger.forget_forecasts();
+                    volume.ledger.restart(&self.world, number);
                 }
             }
             Event::Dies(number) => {
@@ -91,8 +91,10 @@ impl Run {
         let mut offered = self.story.offered(&self.world, self.hour);
         for (number, volume) in &self.volumes {
             let is_full = self.world.free(*number) < self.world.disks[number].read_only_mark();
-            for (log, _) in
-                self.world.logs(*number).filter(|(log, _)| is_full || volume.rules.stops(log.topic_id))
+            for (log, _) in self
+                .world
+                .logs(*number)
+                .filter(|(log, _)| is_full || volume.rules.refused().contains(&log.topic_id))
             {
                 offered.remove(&log);
             }
@@ -126,16 +128,16 @@ impl Run {
             self.story.append(&mut self.world, &written);
             self.world.trim();
             parts_left -= parts;
-            self.review(&written, self.hour as f64 + 1.0 - parts_left as f64 / PARTS as f64);
+            self.review(self.hour as f64 + 1.0 - parts_left as f64 / PARTS as f64);
         }
     }
 
-    fn review(&mut self, written: &BTreeMap<PartitionId, u64>, hour: f64) {
+    fn review(&mut self, hour: f64) {
         for (number, volume) in &mut self.volumes {
-            let stopped = volume.rules.review(&self.world, &self.story);
-            self.world.disk(*number).runaways = volume.rules.stopped().collect();
-            volume.ledger.note(&self.world, &self.story, *number, written);
-            volume.ledger.judge(&self.world, &self.story, *number, &stopped, hour);
+            volume.rules.review(&self.world, &self.story);
+            self.world.disk(*number).runaways = volume.rules.refused().clone();
+            volume.ledger.note(&self.world, &self.story, *number);
+            volume.ledger.judge(&self.world, *number, hour);
         }
     }
 
@@ -158,7 +160,7 @@ impl Run {
             let decisions = self.world.review_after(pause_s);
             self.world.catch_up();
             self.world.trim();
-            self.review(&BTreeMap::new(), self.hour as f64 + 1.0);
+            self.review(self.hour as f64 + 1.0);
             for moved in &decisions.start {
                 let moves = self.world.started.iter().filter(|earlier| earlier.partition == moved.partition);
                 assert!(moves.count() <= MOVES_MAX, "a partition goes in circles: {moved:?}");
@@ -187,11 +189,11 @@ impl Run {
                 self.world.started.last()
             );
             if let Some(dead) = self.story.long_dead_at(hour) {
-                check_rebuilt(&self.world, &self.story, dead);
+                check_rebuilt(&self.world, dead);
             }
         }
         for volume in self.volumes.values() {
-            reached.stopped_floods += volume.ledger.stopped_floods;
+            reached.refusals += volume.ledger.refusals;
             reached.judged_forecasts += volume.ledger.judged_forecasts;
         }
         reached.moves += self.world.started.len();
@@ -200,7 +202,7 @@ impl Run {
 
 /// `PLIMSOLL_PROVE_FULL` runs twenty times as many seeds.
 #[test]
-fn floods_stop_only_themselves_and_the_planner_rests_on_disks_of_all_sizes() {
+fn topics_are_refused_by_the_rule_and_the_planner_rests_on_disks_of_all_sizes() {
     let seeds = match std::env::var("PLIMSOLL_SEED").map(|seed| seed.parse::<u64>().unwrap()) {
         Ok(seed) => return Run::of(seed).run(&mut Reached::default()),
         Err(_) if std::env::var_os("PLIMSOLL_PROVE_FULL").is_some() => 0..20 * SEEDS,
@@ -213,5 +215,5 @@ fn floods_stop_only_themselves_and_the_planner_rests_on_disks_of_all_sizes() {
     };
     assert_eq!(seeds.filter(fails).collect::<Vec<_>>(), [0; 0], "these seeds fail");
     eprintln!("{reached:?}");
-    assert!(reached.stopped_floods.min(reached.judged_forecasts).min(reached.moves) > 0, "{reached:?}");
+    assert!(reached.refusals.min(reached.judged_forecasts).min(reached.moves) > 0, "{reached:?}");
 }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use plimsoll_controller::placement::testing::World;
+use plimsoll_controller::placement::testing::{Disk, World};
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_spu::forecast::{Forecaster, Outlook, TopicLoad, VolumeLoad};
-use plimsoll_spu::room::{GrowthAccount, LogSize, Prospects, Runaways, VolumeSpace};
+use plimsoll_spu::room::{Exceptions, GrowthAccount, LastRoom, LogSize, VolumeSpace};
+use plimsoll_storage::space::marks::Band;
 
 use super::story::Story;
 
@@ -16,13 +17,13 @@ pub(super) const LOOK_EVERY_HOURS: u64 = 4;
 /// The bytes that pressure may free on a volume.
 struct Freeable(u64);
 
-impl Prospects for Freeable {
-    fn needs_room(&self, _topic: TopicId) -> bool {
-        true
+impl Exceptions for Freeable {
+    fn is_at_limit(&self, _log: PartitionId) -> bool {
+        false
     }
 
-    fn can_free(&self, bytes: u64, _floods: &BTreeSet<TopicId>) -> bool {
-        self.0 >= bytes
+    fn freeable_bytes(&self) -> u64 {
+        self.0
     }
 }
 
@@ -30,7 +31,7 @@ impl Prospects for Freeable {
 pub(super) struct VolumeRules {
     number: u32,
     account: GrowthAccount,
-    runaways: Runaways,
+    rule: LastRoom,
     forecaster: Forecaster,
     logs: BTreeSet<PartitionId>,
     /// At the last look.
@@ -47,48 +48,40 @@ impl VolumeRules {
         rules
     }
 
-    /// Forgets all but the stopped topics.
+    /// Forgets all but the smallest sizes.
     pub(super) fn restart(&mut self, world: &World, story: &Story) {
-        let runaways = Runaways::with_stopped(self.runaways.stopped().clone());
-        *self = Self { runaways, ..Self::start(world, story, self.number) };
+        let rule = LastRoom::with_sizes(self.rule.smallest_sizes(&self.account, usize::MAX));
+        *self = Self { rule, ..Self::start(world, story, self.number) };
     }
 
-    pub(super) fn stops(&self, topic: TopicId) -> bool {
-        self.runaways.stopped().contains_key(&topic)
+    pub(super) fn refused(&self) -> &BTreeSet<TopicId> {
+        self.rule.refused()
     }
 
-    pub(super) fn stopped(&self) -> impl Iterator<Item = TopicId> {
-        self.runaways.stopped().keys().copied()
-    }
-
-    /// Follows the sizes of the logs. Returns the topics that it has stopped now.
-    pub(super) fn review(&mut self, world: &World, story: &Story) -> Vec<TopicId> {
+    /// Follows the sizes of the logs.
+    pub(super) fn review(&mut self, world: &World, story: &Story) {
         let mut gone = std::mem::take(&mut self.logs);
         for (log, bytes) in logs(world, story, self.number) {
             if !gone.remove(&log) {
                 self.account.set_log(log, LogSize { bytes: 0, is_arriving: true });
             }
             self.account.set_log(log, LogSize { bytes, is_arriving: false });
-            self.account.note_writer(log, story.writer_of(log.topic_id));
             self.logs.insert(log);
         }
         gone.into_iter().for_each(|log| self.account.remove_log(log));
-        let disk = &world.disks[&self.number];
         let space = self.space(world);
-        self.account.set_usable(disk.capacity - disk.foreign, space);
-        let before: BTreeSet<TopicId> = self.stopped().collect();
-        let growth = self.account.take_growth();
-        self.runaways.review(&self.account, &growth, space, &Freeable(world.freeable_on(self.number)));
-        self.stopped().filter(|topic| !before.contains(topic)).collect()
+        self.rule.review(&mut self.account, space, &Freeable(world.freeable_on(self.number)));
     }
 
     fn space(&self, world: &World) -> VolumeSpace {
         let disk = &world.disks[&self.number];
+        let free_bytes = world.free(self.number);
+        let margin = (disk.throttle_mark() - disk.read_only_mark()) / 16;
         VolumeSpace {
-            free_bytes: world.free(self.number),
-            slow_below: disk.throttle_mark() + disk.floor() - disk.reclaim_mark(),
-            stop_below: disk.throttle_mark(),
-            read_only_below: disk.read_only_mark(),
+            free_bytes,
+            throttle: Band { enter: disk.throttle_mark(), exit: throttle_exit(disk) },
+            read_only: Band { enter: disk.read_only_mark(), exit: disk.read_only_mark() + margin },
+            is_read_only: free_bytes < disk.read_only_mark(),
         }
     }
 
@@ -117,8 +110,12 @@ impl VolumeRules {
         self.forecaster.observe(&load, Duration::from_secs(LOOK_EVERY_HOURS * 3600));
         let space = VolumeSpace { free_bytes, ..self.space(world) };
         self.forecaster
-            .outlook(&load, |expected| self.runaways.bytes_until_stop(&self.account, space, expected))
+            .outlook(&load, |expected| self.rule.bytes_until_refusal(&self.account, space, &expected))
     }
+}
+
+pub(super) fn throttle_exit(disk: &Disk) -> u64 {
+    disk.throttle_mark() + disk.floor() - disk.reclaim_mark()
 }
 
 /// The logs of a volume, without the offset stores.

@@ -44,6 +44,8 @@ pub(super) struct Story {
     orders: TopicId,
     /// Is as busy as a flood by day, and its retention keeps up.
     sessions: TopicId,
+    /// Is written from Monday to Friday, and its reader deletes it every six hours.
+    purged: TopicId,
     /// Never stops growing, and is trimmed.
     logs: Option<TopicId>,
     floods: Vec<Flood>,
@@ -70,6 +72,7 @@ impl Story {
         let offsets = create(2, TopicConfig { offsets_area_bytes: OFFSETS_BYTES, ..plain });
         let orders = create(4, plain);
         let sessions = create(2, plain);
+        let purged = create(2, plain);
         let trimmed = TopicConfig { on_pressure: OnPressure::Trim.into(), ..plain };
         let logs = (random.below(2) == 0 && !is_calm).then(|| create(8, trimmed));
         let mut flood = |from_hour: u64| {
@@ -102,7 +105,10 @@ impl Story {
             .filter(|(log, _)| log.topic_id == orders)
             .for_each(|(_, bytes)| *bytes = orders_bytes);
         let is_alone = nodes == 1;
-        (Self { capacity, last_room, offsets, orders, sessions, logs, floods, events, is_alone }, world)
+        (
+            Self { capacity, last_room, offsets, orders, sessions, purged, logs, floods, events, is_alone },
+            world,
+        )
     }
 
     pub(super) fn events_at(&self, hour: u64) -> Vec<Event> {
@@ -113,16 +119,6 @@ impl Story {
     pub(super) fn long_dead_at(&self, hour: u64) -> Option<u32> {
         let events = self.events_at(hour.checked_sub(2)?);
         events.into_iter().find_map(|event| if let Event::Dies(node) = event { Some(node) } else { None })
-    }
-
-    pub(super) fn is_flood(&self, topic: TopicId) -> bool {
-        self.floods.iter().any(|flood| flood.topics.contains(&topic))
-    }
-
-    /// Stands for the client that writes a topic.
-    pub(super) fn writer_of(&self, topic: TopicId) -> u64 {
-        let flood = self.floods.iter().position(|flood| flood.topics.contains(&topic));
-        flood.map_or(u64::from(topic.0[15]) + 10, |index| index as u64 + 1)
     }
 
     /// True while one steady flood has filled a lone node for half a day, and no second one has begun.
@@ -147,6 +143,7 @@ impl Story {
                 // It takes about a third of the last room in a week.
                 None if topic == self.orders => self.last_room / 4000 * pace,
                 None if topic == self.sessions && is_day => self.last_room / 200,
+                None if topic == self.purged && hour / DAY % 7 < 5 => self.last_room / 200,
                 None if Some(topic) == self.logs => self.capacity / 500 * pace,
                 None => 0,
             }
@@ -166,6 +163,13 @@ impl Story {
 
     /// Each midnight, retention deletes as many sessions as the day has brought.
     pub(super) fn expire(&self, world: &mut World, hour: u64) {
+        if hour.is_multiple_of(6) {
+            world
+                .bytes
+                .iter_mut()
+                .filter(|(log, _)| log.topic_id == self.purged)
+                .for_each(|(_, bytes)| *bytes = 0);
+        }
         if hour.is_multiple_of(DAY) {
             let sessions = world.bytes.iter_mut().filter(|(log, _)| log.topic_id == self.sessions);
             sessions.for_each(|(_, bytes)| *bytes = self.capacity / 25);
@@ -174,9 +178,5 @@ impl Story {
 
     pub(super) fn is_trimmed(&self, topic: TopicId) -> bool {
         Some(topic) == self.logs
-    }
-
-    pub(super) fn is_orders(&self, topic: TopicId) -> bool {
-        topic == self.orders
     }
 }

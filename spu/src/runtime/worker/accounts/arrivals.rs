@@ -17,6 +17,8 @@ use crate::runtime::worker::logs::LocalLogs;
 const PLANNED_MOVE_LEAVES_ONE_IN: u64 = 2;
 /// An operator may use nearly all of it.
 const OPERATOR_LEAVES_ONE_IN: u64 = 16;
+/// In the last room, one copy takes at most this part of the room. A whole fetch could take all of it on a small volume.
+const COPY_TAKES_ONE_IN: u64 = 16;
 
 /// The first of these batches, as many as a follower should copy at once, and at least one. It fetches the others again.
 /// `None` if the copy can wait, and its first batch would take the volume to a mark.
@@ -37,8 +39,12 @@ pub(crate) fn fitting_batches(
         return above_throttle_exit(logs, batches);
     }
     // A full volume takes only what fits into room that the log holds.
-    let is_full = logs.volume.level().level >= DiskLevel::ReadOnly;
-    Some(if is_full { batches } else { first_batches(batches, space(&logs.volume).copy_bytes_max()) })
+    if logs.volume.level().level >= DiskLevel::ReadOnly {
+        return Some(batches);
+    }
+    let space = space(&logs.volume);
+    let above_last_room = space.free_bytes.saturating_sub(space.throttle.enter);
+    Some(first_batches(batches, above_last_room.max(space.room() / COPY_TAKES_ONE_IN)))
 }
 
 /// True if the move of this partition is a rebuild, a drain, or ends an outage. The planner has the same rule.
@@ -86,11 +92,10 @@ fn is_out_of_sync(logs: &LocalLogs, partition: &PartitionId) -> bool {
     logs.context.image().partition(partition).is_some_and(|info| !info.in_sync.contains(&me.0))
 }
 
-/// The batches that leave a volume the room to recover. The rule for floods stops a topic only below that, so the backlog of
-/// a flood would keep the volume read-only for all topics.
+/// The batches that leave a volume the room to recover. Otherwise a backlog would keep the volume read-only for all topics.
 fn above_throttle_exit(logs: &LocalLogs, batches: Bytes) -> Option<Bytes> {
     let space = space(&logs.volume);
-    batches_within(batches, space.free_bytes.saturating_sub(space.slow_below))
+    batches_within(batches, space.free_bytes.saturating_sub(space.throttle.exit))
 }
 
 /// The batches that cause no pressure.
@@ -119,8 +124,7 @@ fn with_trims(logs: &LocalLogs, spill: &Spill, partition: &PartitionId, batches:
     // On a small volume, one batch may be larger than the room. Without it, no pressure would ever begin.
     let fitting = first_batches(batches, room);
     let left = free.saturating_sub(size(&fitting));
-    (left >= throttle.enter && left + holds::freeable_bytes(logs, spill, |_| false) >= reclaim.exit)
-        .then_some(fitting)
+    (left >= throttle.enter && left + holds::freeable_bytes(logs, spill) >= reclaim.exit).then_some(fitting)
 }
 
 fn size(batches: &Bytes) -> u64 {

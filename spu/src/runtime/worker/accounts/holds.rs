@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1;
-use plimsoll_storage::space::Account;
 use plimsoll_storage::volume::pause_between_walks;
 
 use super::guards::guards;
@@ -78,15 +76,8 @@ pub(crate) fn largest(logs: &LocalLogs, spill: &Spill, most: usize) -> Vec<v1::H
     sums
 }
 
-/// Bytes that a reclaim can free now, and all bytes of the logs whose records are leaving the volume.
-pub(super) fn freeable_bytes(
-    logs: &LocalLogs,
-    spill: &Spill,
-    is_leaving: impl Fn(&PartitionId) -> bool,
-) -> u64 {
-    let freeable = |(partition, account): &(PartitionId, Account)| {
-        let leaving_bytes: u64 = if is_leaving(partition) { account.held_bytes.values().sum() } else { 0 };
-        account.freeable_bytes + leaving_bytes
-    };
-    logs.volume.retention().accounts(&guards(logs, spill)).iter().map(freeable).sum()
+/// Bytes that a reclaim can free now.
+pub(super) fn freeable_bytes(logs: &LocalLogs, spill: &Spill) -> u64 {
+    let accounts = logs.volume.retention().accounts(&guards(logs, spill));
+    accounts.iter().map(|(_, account)| account.freeable_bytes).sum()
 }

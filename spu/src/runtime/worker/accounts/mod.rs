@@ -2,35 +2,37 @@
 
 pub(crate) mod arrivals;
 pub(crate) mod cleaning;
-pub(crate) mod floods;
 pub(crate) mod guards;
 pub(crate) mod holds;
 pub(crate) mod kept;
+pub(crate) mod refusals;
 pub(crate) mod spill;
 pub(crate) mod usage;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, ErrorDetail, ReplicaRoom};
+use plimsoll_storage::log::OnPressure;
 use plimsoll_storage::space::Refusal;
-use plimsoll_storage::volume::Volume;
 
 use self::cleaning::CleaningSummary;
-use self::floods::Floods;
 use self::holds::HoldSummary;
 use self::kept::KeptTopics;
+use self::refusals::Refusals;
 use self::spill::Spill;
 use self::usage::{Usage, space};
 use super::logs::LocalLogs;
 use super::logs::remote::name_failure;
-use crate::room::Runaways;
+
+/// The batches in flight to a follower can take this much. With less room, they could take the volume to the read-only mark.
+const IN_FLIGHT_BYTES: u64 = 64 << 20;
 
 /// The accounts of one volume. Each has private state.
+#[derive(Default)]
 pub(crate) struct RoomAccounts {
     pub(crate) usage: Usage,
-    pub(crate) floods: Floods,
+    pub(crate) refusals: Refusals,
     pub(crate) kept: KeptTopics,
     pub(crate) spill: Spill,
     holds: HoldSummary,
@@ -38,58 +40,58 @@ pub(crate) struct RoomAccounts {
 }
 
 impl RoomAccounts {
-    /// Goes on with the topics that the volume has stored as stopped.
-    pub(crate) fn new(volume: &Volume) -> Self {
-        Self {
-            usage: Usage::default(),
-            floods: Floods::with_stopped(volume.stopped_topics().clone()),
-            kept: KeptTopics::default(),
-            spill: Spill::default(),
-            holds: HoldSummary::default(),
-            cleaning: CleaningSummary::default(),
-        }
-    }
-
     /// Takes all logs of a volume that was just opened.
     pub(crate) fn adopt_all(&mut self, logs: &mut LocalLogs) {
         self.usage = Usage::default();
+        self.refusals = Refusals::of(&logs.volume);
         for partition in logs.volume.partitions() {
             logs.adopt(partition);
-            self.note(logs, partition);
+            self.usage.note(logs, partition);
         }
+        self.review_refusals(logs);
     }
 
     /// Must be called when a log may have changed, and after each append.
     pub(crate) fn note(&mut self, logs: &mut LocalLogs, partition: PartitionId) {
-        let Some(grown_bytes) = self.usage.note(logs, partition) else { return };
-        let space = space(&logs.volume);
-        if self.floods.charge(partition.topic_id, grown_bytes, space, logs.now()) {
-            self.review_budget(logs);
-        }
-        if Runaways::is_due(self.usage.account(), space) {
-            self.review_stops(logs);
+        self.usage.note(logs, partition);
+        if self.refusals.rule().is_due(self.usage.account()) {
+            self.review_refusals(logs);
         }
     }
 
-    /// Ends the stops and the slowing that have no reason any more, looks for floods, and renews the summary of the holds.
+    /// Ends and begins the refusals of topics, and renews the summary of the holds.
     pub(crate) fn tick(&mut self, logs: &mut LocalLogs, now: Duration) {
-        self.review_stops(logs);
-        self.review_budget(logs);
-        self.floods.forget_ended_stops_on_followers(logs, self.usage.account());
+        self.review_refusals(logs);
+        self.refusals.forget_ended_on_followers(logs);
         self.holds.renew(logs, &self.spill, now);
         self.cleaning.renew(&logs.volume, &logs.replicas, now);
     }
 
-    /// True if the volume refuses the next batch of a log, because its topic fills the volume.
-    pub(crate) fn is_stopped(&self, logs: &LocalLogs, partition: &PartitionId, batch_bytes: u64) -> bool {
-        self.floods.stops(partition.topic_id) && !self.usage.is_at_limit(logs, partition, batch_bytes)
+    /// The reason, if the volume refuses the next batch of a log because of the growth of its topic.
+    pub(crate) fn refusal_of(
+        &self,
+        logs: &LocalLogs,
+        partition: &PartitionId,
+        batch_bytes: u64,
+    ) -> Option<&str> {
+        let reason = self.refusals.reason_of(partition.topic_id)?;
+        (!self.usage.limits().is_reached(logs, partition, batch_bytes)).then_some(reason)
     }
 
     /// The room that a follower reports to its leader.
     pub(crate) fn room_of_follower(&self, logs: &LocalLogs, partition: &PartitionId) -> ReplicaRoom {
-        if self.is_stopped(logs, partition, 0) {
+        let is_nearly_full = || {
+            let space = space(&logs.volume);
+            space.free_bytes < space.throttle.exit
+                && space.room() < IN_FLIGHT_BYTES
+                && !space.is_read_only
+                && !logs.volume.is_offset_store(partition)
+                // A follower that asks for trims waits for them instead.
+                && logs.replicas.get(partition).is_some_and(|replica| replica.settings.on_pressure == OnPressure::Refuse)
+        };
+        if self.refusal_of(logs, partition, 0).is_some() {
             ReplicaRoom::Stopped
-        } else if self.floods.slows(partition.topic_id) || self.usage.is_ahead(&logs.volume, partition) {
+        } else if is_nearly_full() || self.usage.is_ahead(&logs.volume, partition) {
             ReplicaRoom::Short
         } else {
             ReplicaRoom::Enough
@@ -115,34 +117,23 @@ impl RoomAccounts {
     }
 
     /// Fills in the fields about the topics that take or hold the room.
-    pub(crate) fn show(&self, facts: &mut v1::VolumeFacts, now: Duration) {
+    pub(crate) fn show(&self, logs: &LocalLogs, facts: &mut v1::VolumeFacts) {
         facts.cleaning = self.cleaning.facts().cloned();
         facts.holds = self.holds.largest().to_vec();
         facts.held_topics = self.kept.held().to_vec();
-        self.floods.show(self.usage.account(), facts, now);
+        self.refusals.show(logs, self.usage.account(), facts);
     }
 
-    fn review_stops(&mut self, logs: &mut LocalLogs) {
-        let changed = self.floods.review_stops(logs, &mut self.usage, &self.spill);
-        self.spill.name_floods(logs, || self.floods.leading(self.usage.account()));
-        self.tell_leaders(logs, changed);
-        if let Err(error) = logs.volume.store_stopped_topics(self.floods.stopped()) {
-            logs.context.report_disk_error("the node can't store which topics it has stopped", &error);
-        }
-    }
-
-    fn review_budget(&mut self, logs: &mut LocalLogs) {
-        let changed = self.floods.review_budget(logs, self.usage.account());
-        self.tell_leaders(logs, changed);
-    }
-
-    /// Lets the followers of these topics report their room again.
-    fn tell_leaders(&self, logs: &mut LocalLogs, topics: BTreeSet<TopicId>) {
-        if topics.is_empty() {
+    fn review_refusals(&mut self, logs: &mut LocalLogs) {
+        let changed = self.refusals.review(logs, &mut self.usage, &self.spill);
+        let account = self.usage.account();
+        self.spill.name_too(logs, || self.refusals.rule().grown_most(account, space(&logs.volume)));
+        if changed.is_empty() {
             return;
         }
-        for topic in topics {
-            self.usage.account().logs_of(topic).for_each(|log| logs.volume.watchlist().note_change(log));
+        // The followers of these topics report their room again.
+        for log in changed.into_iter().flat_map(|topic| account.logs_of(topic)) {
+            logs.volume.watchlist().note_change(log);
         }
         logs.context.shared.wake_fetchers();
     }

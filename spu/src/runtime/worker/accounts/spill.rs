@@ -35,7 +35,7 @@ impl Spill {
     pub(crate) fn review(&mut self, logs: &LocalLogs, image: &MetadataImage, now: Duration) -> Vec<TopicId> {
         let store = image.object_store.as_ref().filter(|store| store.spills);
         let mut chosen = Vec::new();
-        if let Some(lacking_bytes) = store.and_then(|_| lack(logs, goal_bytes(logs))) {
+        if let Some(lacking_bytes) = store.and_then(|_| lack(logs)) {
             chosen = choose(logs, image, lacking_bytes);
             // A topic stays named when another one overtakes it. Otherwise its producers would go on.
             let largest = BTreeSet::from_iter(chosen.clone());
@@ -48,11 +48,11 @@ impl Spill {
         chosen
     }
 
-    /// Names the topics that grow most, if they outrun the uploads of the largest ones. This can't wait for the next review.
-    pub(super) fn name_floods(&mut self, logs: &LocalLogs, floods: impl FnOnce() -> BTreeSet<TopicId>) {
-        if self.is_on && lack(logs, logs.volume.space().marks().bytes(DiskLevel::Reclaim).exit).is_some() {
+    /// Names the topics that have grown most, because they outrun the uploads of the largest ones. This can't wait for the next review.
+    pub(super) fn name_too(&mut self, logs: &LocalLogs, grown_most: impl FnOnce() -> Vec<TopicId>) {
+        if self.is_on {
             let image = logs.context.image();
-            for topic in floods().into_iter().filter(|topic| can_spill(&image, *topic)) {
+            for topic in grown_most().into_iter().filter(|topic| can_spill(&image, *topic)) {
                 self.wanted.entry(topic).or_insert(logs.now());
             }
         }
@@ -73,15 +73,6 @@ impl Spill {
             }
         }
     }
-
-    /// True while the store takes the records of a log, or is about to. The volume can soon evict them.
-    pub(super) fn is_uploading(&self, logs: &LocalLogs, partition: &PartitionId) -> bool {
-        let now = logs.now();
-        let waits_since = logs.tiered.progress(partition).and_then(|progress| progress.waits_since);
-        let makes_progress = waits_since.is_some_and(|since| now < since + STALLED_AFTER);
-        logs.context.shared.remote.failure.borrow().is_none()
-            && (makes_progress || self.spares(logs, partition, now))
-    }
 }
 
 /// The free bytes below which topics spill.
@@ -90,10 +81,10 @@ fn goal_bytes(logs: &LocalLogs) -> u64 {
     marks.close_fit_bytes() / 4 * 5 + marks.base_bytes() / MARGIN_SHARE
 }
 
-/// The bytes by which the volume stays below a mark after the deletions that are under way, if it does.
-fn lack(logs: &LocalLogs, mark_bytes: u64) -> Option<u64> {
+/// The bytes by which the volume stays below its goal after the deletions that are under way, if it does.
+fn lack(logs: &LocalLogs) -> Option<u64> {
     let facts = logs.volume.facts();
-    let lacking_bytes = mark_bytes.saturating_sub(facts.free_bytes + facts.pending_bytes);
+    let lacking_bytes = goal_bytes(logs).saturating_sub(facts.free_bytes + facts.pending_bytes);
     // A drill only pretends that room is short.
     (lacking_bytes > 0 && facts.drill.is_none()).then_some(lacking_bytes)
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::Arrival;
+use plimsoll_storage::space::marks::Band;
 use plimsoll_storage::volume::Volume;
 
 use crate::room::{GrowthAccount, LogSize, Uncommitted, UncommittedLog, VolumeSpace};
@@ -17,8 +18,28 @@ pub(crate) struct Usage {
     /// Only logs that have some.
     uncommitted_bytes: BTreeMap<PartitionId, u64>,
     uncommitted: Uncommitted,
+    limits: ReachedLimits,
+}
+
+/// Tells which logs have reached a size limit.
+#[derive(Debug, Default)]
+pub(super) struct ReachedLimits {
     /// The topics that have reached a limit for all their partitions together.
-    at_topic_limit: BTreeSet<TopicId>,
+    topics: BTreeSet<TopicId>,
+}
+
+impl ReachedLimits {
+    /// True if retention will delete as much as a batch of this size adds.
+    pub(super) fn is_reached(&self, logs: &LocalLogs, partition: &PartitionId, batch_bytes: u64) -> bool {
+        let by_partition = || {
+            let settings = &logs.replicas.get(partition)?.settings;
+            let limit = settings.retention_bytes_max?;
+            // A volume that is short of room deletes the whole batch that lies partly beyond the limit.
+            let deleted = u64::try_from(settings.batch_bytes_max).ok()?.min(limit / 2);
+            Some(logs.volume.log(partition)?.bytes + batch_bytes.max(deleted) >= limit)
+        };
+        self.topics.contains(&partition.topic_id) || by_partition().unwrap_or(false)
+    }
 }
 
 impl Usage {
@@ -30,8 +51,16 @@ impl Usage {
         &mut self.account
     }
 
+    pub(super) fn limits(&self) -> &ReachedLimits {
+        &self.limits
+    }
+
+    pub(super) fn account_and_limits(&mut self) -> (&mut GrowthAccount, &ReachedLimits) {
+        (&mut self.account, &self.limits)
+    }
+
     pub(crate) fn set_at_topic_limit(&mut self, topics: BTreeSet<TopicId>) {
-        self.at_topic_limit = topics;
+        self.limits.topics = topics;
     }
 
     pub(crate) fn uncommitted_bytes(&self, partition: &PartitionId) -> u64 {
@@ -46,22 +75,20 @@ impl Usage {
         self.uncommitted.change(before.unwrap_or(0), bytes);
     }
 
-    /// Measures a log. Returns the bytes by which it has grown, if it has grown or a move is filling it.
-    pub(super) fn note(&mut self, logs: &LocalLogs, partition: PartitionId) -> Option<u64> {
+    /// Measures a log.
+    pub(super) fn note(&mut self, logs: &LocalLogs, partition: PartitionId) {
         let Some(size) = self.size_of_log(logs, &partition) else {
             self.set_uncommitted(partition, 0);
-            self.account.remove_log(partition);
-            return None;
+            return self.account.remove_log(partition);
         };
         self.set_uncommitted(partition, logs.volume.uncommitted_bytes(&partition));
-        let grown_bytes = self.account.set_log(partition, size);
-        (grown_bytes > 0 || size.is_arriving).then_some(grown_bytes)
+        self.account.set_log(partition, size);
     }
 
     fn size_of_log(&self, logs: &LocalLogs, partition: &PartitionId) -> Option<LogSize> {
         let replica = logs.replicas.get(partition).filter(|_| !logs.volume.is_offset_store(partition))?;
         let mut bytes = logs.volume.log(partition)?.bytes;
-        if self.is_at_limit(logs, partition, 0) {
+        if self.limits.is_reached(logs, partition, 0) {
             // A log at its limit gains and loses a batch all the time. That is no growth.
             bytes = bytes.max(self.account.bytes_of_log(partition));
         }
@@ -69,18 +96,6 @@ impl Usage {
             bytes: bytes.min(replica.settings.retention_bytes_max.unwrap_or(u64::MAX)),
             is_arriving: replica.arrival != Arrival::None,
         })
-    }
-
-    /// True if retention will delete as much as a batch of this size adds.
-    pub(super) fn is_at_limit(&self, logs: &LocalLogs, partition: &PartitionId, batch_bytes: u64) -> bool {
-        let by_partition = || {
-            let settings = &logs.replicas.get(partition)?.settings;
-            let (limit, bytes) = (settings.retention_bytes_max?, logs.volume.log(partition)?.bytes);
-            // A volume that is short of room deletes the whole batch that lies partly beyond the limit.
-            let deleted = u64::try_from(settings.batch_bytes_max).ok()?.min(limit / 2);
-            Some(bytes + batch_bytes.max(deleted) >= limit)
-        };
-        self.at_topic_limit.contains(&partition.topic_id) || by_partition().unwrap_or(false)
     }
 
     /// True if the leader of this log may add to its uncommitted records.
@@ -104,13 +119,20 @@ impl Usage {
     }
 }
 
+/// During a drill, the volume has no marks of throttle here: it only pretends that room is short.
 pub(crate) fn space(volume: &Volume) -> VolumeSpace {
     let marks = volume.space().marks();
+    let free_bytes = volume.space().free_bytes();
+    let read_only = marks.bytes(DiskLevel::ReadOnly);
     VolumeSpace {
-        free_bytes: volume.space().free_bytes(),
-        slow_below: marks.bytes(DiskLevel::Throttle).exit,
-        stop_below: marks.bytes(DiskLevel::Throttle).enter,
-        read_only_below: marks.bytes(DiskLevel::ReadOnly).enter,
+        free_bytes,
+        throttle: if volume.space().is_drilled() {
+            Band::default()
+        } else {
+            marks.bytes(DiskLevel::Throttle)
+        },
+        read_only,
+        is_read_only: free_bytes < read_only.enter || volume.level().level >= DiskLevel::ReadOnly,
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn on_order(
     match order {
         Order::Scrub { only_tell, reply } => drop(reply.send(scrubbing.order(logs, only_tell))),
         Order::Reclaim { target_free_bytes, execute, reply } => {
-            drop(reply.send(Ok(reclaim_to(logs, spill, target_free_bytes, execute))));
+            drop(reply.send(Ok(reclaim_to(logs, accounts, target_free_bytes, execute))));
         }
         Order::Retention { topic, config, floors, reply } => {
             drop(reply.send(Ok(begin_dry_run(logs, spill, topic, &config, &floors))));
@@ -64,10 +64,11 @@ pub(crate) fn on_order(
 
 fn reclaim_to(
     logs: &mut LocalLogs,
-    spill: &Spill,
+    accounts: &RoomAccounts,
     target_free_bytes: u64,
     execute: bool,
 ) -> v1::PlanReclaimResponse {
+    let spill = &accounts.spill;
     let facts = logs.volume.facts();
     let want = Want { bytes: target_free_bytes.saturating_sub(facts.free_bytes), inodes: 0 };
     let guards = guards(logs, spill);
@@ -82,12 +83,14 @@ fn reclaim_to(
     let starts = |partition: &PartitionId| logs.volume.log(partition).map_or(0, |log| log.log_start.get());
     let mut cleanings = cleaning::by_gain(&logs.volume, &logs.replicas, logs.now());
     cleanings.truncate(CLEANINGS_MAX);
-    let missing = facts.recovery_missing.filter(|_| facts.drill.is_none()).unwrap_or_default();
+    let (bytes, of_topics) = accounts.refusals.recovery(logs, accounts.usage.account()).unwrap_or_default();
+    let missing =
+        facts.recovery_missing.filter(|_| facts.drill.is_none()).unwrap_or(Want { bytes, inodes: 0 });
     let borrowable = borrowable(logs.volume.space().marks());
     let borrowing_helps = (1..=borrowable).contains(&missing.bytes) && missing.inodes == 0;
     let borrowed = facts.borrowed.map_or(0, |borrowed| borrowed.bytes);
     v1::PlanReclaimResponse {
-        recovery: refusal::recovery(&facts).unwrap_or_default(),
+        recovery: refusal::recovery(&facts).unwrap_or(of_topics),
         recovery_missing_bytes: missing.bytes,
         recovery_borrow_bytes: if borrowing_helps { borrowed + borrowable } else { 0 },
         cleanings,
@@ -206,7 +209,7 @@ fn may_drill(wanted: DiskLevel, present: DiskLevel, is_short: bool) -> Result<()
     if is_short {
         return Err(refusal::invalid("the volume is short of space; a drill would hide that"));
     }
-    // A volume that fills fast is at Reclaim or Throttle early, while it still has enough space.
+    // The limit on changes can keep a level up, although the volume has enough space.
     if present >= wanted {
         return Err(refusal::invalid(format!(
             "the volume is already at level {present}; drill a worse level"

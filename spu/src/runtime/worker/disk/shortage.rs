@@ -9,7 +9,7 @@ pub(crate) fn describe(facts: &VolumeFacts) -> Option<String> {
     let effect = match facts.level {
         DiskLevel::Normal | DiskLevel::Failed => return None,
         DiskLevel::Reclaim => "topics that allow it may be trimmed",
-        DiskLevel::Throttle => "topics that fill the disk are stopped",
+        DiskLevel::Throttle => "topics that grow much will be refused",
         DiskLevel::ReadOnly => "new records are refused",
     };
     if facts.drill.is_some() {

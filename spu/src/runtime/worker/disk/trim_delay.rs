@@ -30,7 +30,7 @@ struct Space {
 struct Shortage {
     level: DiskLevel,
     space: Space,
-    /// Below this free space, its growth may soon slow producers.
+    /// Below this free space, its growth may soon get topics refused.
     calm_above: u64,
     read_only_below: u64,
 }
@@ -108,7 +108,7 @@ impl TrimDelay {
         delays
     }
 
-    /// True if the volume is far from slowing producers, or if other programs have filled it and producers go on without it.
+    /// True if the volume is far from refusing producers, or if other programs have filled it and producers go on without it.
     fn spares_producers(&self, shortage: Shortage, prospects: Prospects) -> bool {
         let Shortage { level, space, calm_above, read_only_below } = shortage;
         if level < DiskLevel::Throttle && space.free >= calm_above {

@@ -9,9 +9,11 @@ use plimsoll_proto::v1;
 use plimsoll_storage::log::OnPressure;
 
 use crate::forecast::{Forecaster, Outlook, TopicLoad, VolumeLoad};
+use crate::room::VolumeSpace;
 use crate::runtime::worker::accounts::RoomAccounts;
 use crate::runtime::worker::accounts::guards::guard;
 use crate::runtime::worker::accounts::spill::Spill;
+use crate::runtime::worker::accounts::usage::space;
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::replica::Replica;
 
@@ -51,7 +53,8 @@ impl Forecasting {
             return Outlook::default();
         }
         self.forecaster.outlook(&load, |expected| {
-            accounts.floods.bytes_until_stop(logs, accounts.usage.account(), freeable, expected)
+            let space = VolumeSpace { free_bytes: facts.free_bytes + freeable, ..space(&logs.volume) };
+            accounts.refusals.rule().bytes_until_refusal(accounts.usage.account(), space, &expected)
         })
     }
 
@@ -95,6 +98,9 @@ impl Forecasting {
             }
             let config = image.topics.get(id).and_then(|info| info.acting_config()).unwrap_or_default();
             topic.kept_max = topic.kept_max.min(part_of_topic_limit(&config, topic.kept, spare[id]));
+            if accounts.refusals.reason_of(*id).is_some() {
+                topic.kept_max = topic.kept;
+            }
         }
         topics
     }

@@ -185,7 +185,7 @@ fn wire_facts(
         (shown.offsets_bytes, shown.offsets_limit_bytes) = (room.keys_bytes, room.keys_limit_bytes);
         shown.transactional_id_bytes = room.transaction_bytes;
     }
-    accounts.show(&mut shown, now);
+    accounts.show(logs, &mut shown);
     shown.known_nonces = logs.volume.known_runs().iter().map(|nonce| nonce.to_vec().into()).collect();
     let marks = logs.volume.space().marks();
     shown.reclaim_enter_bytes = marks.bytes(DiskLevel::Reclaim).enter;

@@ -11,12 +11,11 @@ use crate::replica::{Leader, ProduceRefusal};
 use crate::runtime::messages::work::QueuedProduce;
 use crate::runtime::refusal;
 use crate::runtime::worker::accounts::RoomAccounts;
-use crate::runtime::worker::accounts::usage::space;
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::remote::name_failure;
 use crate::runtime::worker::logs::replica::Role;
 
-/// A shortage of room holds one batch at most this long, so that its client does not take the node for dead.
+/// A follower that refuses a topic holds one batch at most this long, so that its client does not take the node for dead.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq)]
@@ -56,7 +55,7 @@ pub(super) fn judge(logs: &LocalLogs, accounts: &RoomAccounts, queued: &QueuedPr
     }
 }
 
-/// Holds back a topic that fills this volume, or that of a follower.
+/// Holds back a topic that this volume refuses, or that of a follower.
 fn judge_topic(
     logs: &LocalLogs,
     accounts: &RoomAccounts,
@@ -65,27 +64,21 @@ fn judge_topic(
 ) -> Admission {
     let partition = &queued.job.partition;
     let bytes = queued.job.batch.size();
-    let waited = logs.now().saturating_sub(queued.asked_at);
-    let is_stopped = accounts.is_stopped(logs, partition, bytes);
-    // With a successor, the controllers move the leadership off this volume in a moment.
-    let moves_away = || {
-        leader.has_successor()
-            && accounts.floods.awaits_handover(partition.topic_id, space(&logs.volume), logs.now())
-    };
-    if is_stopped && !moves_away() {
+    if let Some(reason) = accounts.refusal_of(logs, partition, bytes) {
+        // With a successor, the controllers move the leadership off this volume in a moment.
+        let moves_away = leader.has_successor() && accounts.refusals.is_new(partition.topic_id, logs.now());
+        if moves_away && logs.now() < queued.deadline {
+            return Admission::Wait;
+        }
         let disk = logs.context.place.detail(&logs.volume.facts(), logs.volume.level().disk_cause(), bytes);
-        return runaway(logs, accounts, partition, disk).into();
+        return refused_topic(logs, accounts, partition, disk, reason).into();
     }
-    // This follower is about to leave the in-sync set.
-    if let Some(follower) = leader.member_with(ReplicaRoom::Stopped) {
-        return if waited < DELAY_MAX {
-            Admission::Wait
-        } else {
-            on_follower(logs, accounts, partition, follower).into()
-        };
+    match leader.member_with(ReplicaRoom::Stopped) {
+        // This follower is about to leave the in-sync set.
+        Some(_) if logs.now() < queued.asked_at + DELAY_MAX => Admission::Wait,
+        Some(follower) => on_follower(logs, accounts, partition, follower).into(),
+        None => Admission::Go,
     }
-    let is_delayed = is_stopped || accounts.floods.waits_for_budget(partition.topic_id, leader, logs.now());
-    if is_delayed && waited < DELAY_MAX { Admission::Wait } else { Admission::Go }
 }
 
 fn judge_uncommitted(
@@ -115,7 +108,7 @@ fn judge_uncommitted(
     }
 }
 
-/// Converts the refusal of a leader. If this topic fills the volume of a follower, that is the cause.
+/// Converts the refusal of a leader. If the volume of a follower refuses this topic, that is the cause.
 pub(super) fn of_leader(
     logs: &LocalLogs,
     accounts: &RoomAccounts,
@@ -142,24 +135,27 @@ fn on_follower(
         image.spus.get(&follower)?.volumes.iter().find(|volume| volume.volume_id == volume_id).cloned()
     };
     let v1::VolumeInfo { volume_id, path, .. } = volume().unwrap_or_default();
-    let (cause, level) = (v1::DiskCause::Bytes.into(), v1::DiskLevel::Throttle.into());
-    runaway(
-        logs,
-        accounts,
-        partition,
-        v1::DiskDetail { spu_id: follower.0, volume_id, path, cause, level, ..Default::default() },
-    )
+    let disk = v1::DiskDetail {
+        spu_id: follower.0,
+        volume_id,
+        path,
+        cause: v1::DiskCause::Bytes.into(),
+        level: v1::DiskLevel::Throttle.into(),
+        ..Default::default()
+    };
+    refused_topic(logs, accounts, partition, disk, accounts.refusals.reason_on_follower(*partition, follower))
 }
 
-fn runaway(
+fn refused_topic(
     logs: &LocalLogs,
     accounts: &RoomAccounts,
     partition: &PartitionId,
     disk: v1::DiskDetail,
+    reason: &str,
 ) -> ErrorDetail {
     let image = logs.context.image();
     let topic = image.topics.get(&partition.topic_id).map(|topic| topic.name.clone());
     let topic = topic.unwrap_or_else(|| partition.topic_id.to_string());
     let clients = accounts.usage.account().clients_of(partition.topic_id);
-    name_failure(logs, refusal::runaway(v1::DiskDetail { topic, ..disk }, &clients))
+    name_failure(logs, refusal::refused_topic(v1::DiskDetail { topic, ..disk }, reason, &clients))
 }

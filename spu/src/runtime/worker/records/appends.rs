@@ -408,7 +408,11 @@ fn append(
         }
         AppendError::OutOfSpace(shortage) => {
             let elsewhere = hint().filter(|leader| leader.spu_id != logs.context.spu().0);
-            accounts.refused(logs, Refusal::Full(shortage)).led_by(elsewhere).into()
+            let mut detail = accounts.refused(logs, Refusal::Full(shortage));
+            if let Some(reason) = accounts.refusals.reason_of(job.partition.topic_id) {
+                detail.message += &format!("; this topic needs more room than others: {reason}");
+            }
+            detail.led_by(elsewhere).into()
         }
         other => {
             let log_start = logs.volume.log(&job.partition).map_or(0, |log| log.log_start.get());

@@ -172,9 +172,6 @@ impl Followers {
                 return;
             }
         };
-        if answer.writer != 0 {
-            accounts.usage.account_mut().note_writer(*partition, answer.writer);
-        }
         let batches = matches!(told, LeaderAnswer::Batches(_));
         // After one truncation the log may still differ from the leader's, so the leader's ends say nothing about it.
         let continues = !matches!(told, LeaderAnswer::Diverging(_) | LeaderAnswer::Afresh(_));

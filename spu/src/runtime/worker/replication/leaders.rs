@@ -268,7 +268,7 @@ fn replicate_one(
     let FollowerPosition { partition, position, .. } = asked;
     logs.volume.watchlist().watch(*partition);
     if position.room() == v1::ReplicaRoom::Stopped {
-        accounts.floods.note_stop_on_follower(partition.topic_id);
+        accounts.refusals.note_on_follower(*partition, spu, &position.refusal);
     }
     let mut answer = v1::ReplicaBatches {
         topic_id: partition.topic_id.to_bytes(),
@@ -292,9 +292,6 @@ fn replicate_one(
             }
         }
         Err(detail) => answer.result = Some(replica_batches::Result::Error(detail)),
-    }
-    if let Some((Some(_), _)) = wanted {
-        answer.writer = accounts.usage.account().writer_of(partition).unwrap_or(0);
     }
     if let Some(room) = logs.volume.offsets_room(partition).filter(|_| wanted.is_some()) {
         let size = StoreSize { bytes: position.area_bytes, reach_bytes: position.area_reach_bytes };

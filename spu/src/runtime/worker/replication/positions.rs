@@ -133,6 +133,7 @@ fn position(
     let tip = LogTip { log_end: log.log_end, last_epoch: logs.last_record_epoch(partition, &log) };
     Some(v1::ReplicaPosition {
         room: room.into(),
+        refusal: accounts.refusal_of(logs, partition, 0).unwrap_or_default().to_owned(),
         arrival: replica.arrival.into(),
         stuck_bytes: stuck_bytes(logs, partition, replica, room),
         area_bytes: store.map_or(0, |store| store.bytes),
