@@ -1,18 +1,20 @@
 //! A change of a topic's settings: the differences, the records that it deletes, and its undo.
 
-use plimsoll_client::{AdminError, AlterTopicRequest, Client, FlushPolicy, OnPressure, Refusal, TopicConfig};
+use plimsoll_client::{
+    AdminError, AlterTopicRequest, Client, FlushPolicy, OnPressure, Refusal, TopicConfig, TopicInfo,
+};
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_proto::compaction::{CleaningSettings, awaits_policy, is_cleaned};
 use plimsoll_proto::protection;
 use plimsoll_proto::settings::table::FLUSH_INTERVAL;
-use plimsoll_proto::settings::{Kind, TopicSetting};
+use plimsoll_proto::settings::{Kind, TopicSetting, named_groups};
 use plimsoll_proto::topic::{ConfigError, altered, with_request};
 use serde::Serialize;
 
 use crate::loss::{self, Loss};
 use crate::typed::Typed;
-use crate::{PlanError, settings};
+use crate::{PlanError, settings, stops};
 
 /// A change that is checked and not made yet.
 pub struct Alteration {
@@ -20,6 +22,10 @@ pub struct Alteration {
     before: TopicConfig,
     loss: Option<Loss>,
     is_mirrored: bool,
+    /// The change of the groups that the topic names, if any.
+    groups: Option<Difference>,
+    /// A line if the topic will refuse its producers.
+    stop: String,
 }
 
 impl Alteration {
@@ -42,22 +48,51 @@ impl Alteration {
         let after = with_request(&before, &request);
         protection::allow_change(name, &before, &after)
             .map_err(|detail| AdminError::Refused(Refusal::new(*detail)))?;
+        let mut changed = TopicInfo { config: Some(after), ..topic.clone() };
+        let groups = changed_groups(client, &topic, &request, &mut changed)?;
+        let limits = |config: &TopicConfig| {
+            (config.keeps_unread, config.retention_bytes, config.retention_topic_bytes)
+        };
+        let stop = match groups.is_some() || limits(&before) != limits(&after) {
+            true => Box::pin(stops::warning(client, host, &changed, None)).await,
+            false => String::new(),
+        };
         let loss = match later_losses(&before, &after).is_empty() {
             true => None,
             false => Some(Box::pin(loss::loss(client, host, name, Some(after))).await),
         };
-        Ok(Self { request, before, loss, is_mirrored: topic.is_mirrored() })
+        Ok(Self { request, before, loss, is_mirrored: topic.is_mirrored(), groups, stop })
     }
 
     pub async fn run(self, client: &Client, dry_run: bool) -> Result<Altered, AdminError> {
-        let Self { request, before, loss, is_mirrored } = self;
+        let Self { request, before, loss, is_mirrored, groups, stop } = self;
         let topic = request.name.clone();
         let after = match dry_run {
             true => with_request(&before, &request),
             false => client.admin().alter_topic(request).await?,
         };
-        Ok(Altered { topic, changes: differences(&before, &after), loss, before, after, is_mirrored })
+        let changes = differences(&before, &after).into_iter().chain(groups).collect();
+        Ok(Altered { topic, changes, loss, before, after, is_mirrored, stop })
     }
+}
+
+/// Gives the `changed` topic the groups that it names after the request, and checks them as the controllers would.
+fn changed_groups(
+    client: &Client,
+    topic: &TopicInfo,
+    request: &AlterTopicRequest,
+    changed: &mut TopicInfo,
+) -> Result<Option<Difference>, PlanError> {
+    let before = topic.named_groups();
+    let keeps_unread = changed.config.is_some_and(|config| config.keeps_unread);
+    let after = request.wait_for_groups.as_deref().unwrap_or(if keeps_unread { before } else { "" });
+    client.admin().allow_groups(after)?;
+    protection::allow_groups(&topic.name, &topic.config.unwrap_or_default(), before, after)
+        .map_err(|detail| AdminError::Refused(Refusal::new(*detail)))?;
+    named_groups::note(&mut changed.kafka_settings, after);
+    let difference =
+        Difference { key: named_groups::FLAG, before: before.to_owned(), after: after.to_owned() };
+    Ok((before != after).then_some(difference))
 }
 
 /// A change that was made, or would be.
@@ -73,6 +108,8 @@ pub struct Altered {
     pub after: TopicConfig,
     #[serde(skip)]
     is_mirrored: bool,
+    #[serde(skip)]
+    stop: String,
 }
 
 #[derive(Serialize)]
@@ -86,8 +123,16 @@ impl Altered {
     /// Names the topic and the differences.
     pub fn said(&self) -> String {
         let is_only_start = self.starts_cleaning() && awaits_policy(&self.before) && self.changes.is_empty();
-        let told = if is_only_start { "cleaning starts".to_owned() } else { told(&self.before, &self.after) };
-        format!("topic {}: {told}", self.topic)
+        let told = if is_only_start {
+            "cleaning starts".to_owned()
+        } else {
+            told(&self.before, &self.after, self.groups())
+        };
+        format!("topic {}: {told}{}", self.topic, self.stop)
+    }
+
+    fn groups(&self) -> Option<&Difference> {
+        self.changes.iter().find(|change| change.key == named_groups::FLAG)
     }
 
     /// Describes the records that the change deletes.
@@ -103,11 +148,25 @@ impl Altered {
         let cleaned = (self.starts_cleaning() || cleans_sooner).then(|| replaced.to_owned());
         let tombstones = (is_cleaned(&self.after) && after.delete_retention < before.delete_retention)
             .then(|| format!("tombstones {} after they were first cleaned", Span(after.delete_retention)));
-        [cleaned, tombstones, limited].into_iter().flatten().collect()
+        let released = self.groups().filter(|groups| {
+            self.before.keeps_unread
+                && self.after.keeps_unread
+                && named_groups::releases(&groups.before, &groups.after)
+        });
+        let released = released.map(|_| {
+            "beyond its size limit, the records that only groups which no longer count have not read"
+                .to_owned()
+        });
+        [cleaned, tombstones, limited, released].into_iter().flatten().collect()
     }
 
     pub fn undo(&self) -> Option<Typed> {
-        undo(&self.topic, &self.before, &self.after)
+        let settings = undo(&self.topic, &self.before, &self.after);
+        let Some(groups) = self.groups() else { return settings };
+        protection::allow_change(&self.topic, &self.after, &self.before).ok()?;
+        protection::allow_groups(&self.topic, &self.after, &groups.after, &groups.before).ok()?;
+        let alter = settings.unwrap_or_else(|| Typed::new("topic alter", &[&self.topic]));
+        Some(alter.flag("--wait-for-groups", &groups.before))
     }
 
     fn starts_cleaning(&self) -> bool {
@@ -115,12 +174,15 @@ impl Altered {
     }
 }
 
-fn told(before: &TopicConfig, after: &TopicConfig) -> String {
+fn told(before: &TopicConfig, after: &TopicConfig, groups: Option<&Difference>) -> String {
     let text = |setting, config| settings::typed(setting, settings::value(setting, config));
     let told = changed(before, after)
         .into_iter()
         .map(|(key, it)| format!("{key} {} -> {}", text(it, before), text(it, after)));
-    told.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "nothing is different".to_owned())
+    let groups = groups.map(|Difference { key, before, after }| format!("{key} '{before}' -> '{after}'"));
+    told.chain(groups)
+        .reduce(|all, next| format!("{all}, {next}"))
+        .unwrap_or_else(|| "nothing is different".to_owned())
 }
 
 /// The new limit if it is lower than the old one; 0 stands for no limit.
@@ -263,7 +325,7 @@ mod tests {
         ] {
             assert_eq!(!later_losses(&before, &after).is_empty(), deletes, "{before:?} {after:?}");
         }
-        assert_eq!(told(&config(0, 1025), &config(0, 40 << 20)), "retention-bytes 1025 -> 40MiB");
+        assert_eq!(told(&config(0, 1025), &config(0, 40 << 20), None), "retention-bytes 1025 -> 40MiB");
         let loss =
             Loss { of_records: 9, of_bytes: 2048, unread_by_group: Some([].into()), ..Loss::default() };
         assert_eq!(

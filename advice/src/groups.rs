@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use plimsoll_client::{Client, GroupError, ListOffsetsResponse, MetadataImage, PartitionId, TopicId};
+use plimsoll_client::{
+    AdminError, Client, GroupError, ListOffsetsResponse, MetadataImage, PartitionId, Refusal, TopicId,
+};
 use plimsoll_host::Host;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::numbers::saturate;
@@ -12,7 +14,7 @@ use plimsoll_proto::queue::{OffsetMetadata as _, QueueState};
 use serde::Serialize;
 
 use crate::jobs::{self, Jobs};
-use crate::{ChangeSummary, PlanError};
+use crate::{ChangeSummary, PlanError, stops};
 
 /// Number of partitions that are asked at the same time.
 pub(crate) const AT_ONCE: usize = 32;
@@ -84,20 +86,42 @@ pub fn unserved(image: &MetadataImage) -> Option<String> {
     (down > 0).then(|| format!("{down} of {} partitions of {OFFSETS_TOPIC} are down, so their groups and transactions are not listed", all.len()))
 }
 
-/// Deletes a group without members, and its offsets.
-pub async fn delete(client: &Client, name: &str, dry_run: bool) -> Result<ChangeSummary, PlanError> {
+/// Deletes a group without members, and its offsets. With `topic`, deletes only the offsets there, unless a member reads it.
+pub async fn delete(
+    client: &Client,
+    host: &Host,
+    name: &str,
+    topic: Option<&str>,
+    dry_run: bool,
+) -> Result<ChangeSummary, PlanError> {
     let group = client.group(name);
     let described = group.describe().await?;
-    if !dry_run {
-        group.delete().await?;
-    } else if !described.members.is_empty() {
-        return Err(PlanError::Refused(format!(
-            "group {name} has {} members; stop them first",
-            described.members.len()
-        )));
+    let unknown = |topic| PlanError::NotFound(format!("topic '{topic}' does not exist"));
+    let only = topic.map(|topic| client.topic_id(topic).ok_or_else(|| unknown(topic))).transpose()?;
+    let is_meant = |id: &TopicId| only.is_none_or(|only| only == *id);
+    for (_, info) in client.metadata().topics.iter().filter(|(id, _)| is_meant(id)) {
+        info.allow_forgetting(name).map_err(|detail| AdminError::Refused(Refusal::new(*detail)))?;
     }
-    let mut what = format!("group {name} with offsets of {} partitions", described.offsets.len());
+    let reads = |topics: &[String]| topic.is_none_or(|topic| topics.iter().any(|read| read == topic));
+    let members = described.members.iter().filter(|member| reads(&member.topics)).count();
+    if dry_run && members > 0 {
+        return Err(PlanError::Refused(format!("group {name} has {members} members; stop them first")));
+    }
+    let before = group.committed().await?;
+    let mut after = before.clone();
+    after.retain(|partition, _| !is_meant(&partition.topic_id));
+    let partitions = before.len() - after.len();
+    let mut what = match topic {
+        Some(topic) => format!("the offsets of group {name} in {partitions} partitions of topic {topic}"),
+        None => format!("group {name} with offsets of {partitions} partitions"),
+    };
     what += crate::mirrors::return_of_group(client, &described);
+    what += &Box::pin(stops::after_offsets(client, host, name, &before, after)).await;
+    match only {
+        _ if dry_run => {}
+        Some(topic_id) => group.delete_offsets(topic_id).await?,
+        None => group.delete().await?,
+    }
     Ok(ChangeSummary {
         would: format!("delete {what}"),
         done: format!("deleted {what}"),
@@ -168,6 +192,9 @@ async fn describe_in(
     }
     let mut offsets = Vec::new();
     let mut all: Vec<PartitionId> = owners.keys().chain(committed.keys()).copied().collect();
+    for (&topic_id, topic) in client.metadata().topics.iter().filter(|(_, topic)| topic.waits_for(group)) {
+        all.extend(topic.partitions.iter().map(|info| PartitionId { topic_id, index: info.index }));
+    }
     all.sort_unstable();
     all.dedup();
     // A deleted topic has no end offset.

@@ -29,6 +29,7 @@ pub mod savings;
 pub mod settings;
 pub mod sizes;
 pub mod status;
+mod stops;
 pub mod taken;
 pub mod trim;
 pub mod volume;

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_client::{Client, Offset, PartitionId, Reason};
+use plimsoll_client::{Client, Offset, PartitionId, Reason, TopicId};
 use plimsoll_host::Host;
 use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::queue::{Mark, OffsetMetadata as _};
+use plimsoll_proto::v1::CommittedOffset;
 use serde::Serialize;
 
 use crate::groups::name_of;
 use crate::place::Place;
 use crate::typed::Typed;
-use crate::{ChangeSummary, PlanError};
+use crate::{ChangeSummary, PlanError, stops};
 
 pub struct Wanted {
     pub group: String,
@@ -45,16 +47,17 @@ pub async fn reset(
 ) -> Result<(ChangeSummary, Vec<ResetTo>), PlanError> {
     let group = client.group(args.group.clone());
     // Refuse at once while the group is in use, even with `--dry-run`.
-    let is_new = match group.describe().await {
+    let stored = match group.describe().await {
         Ok(described) if !described.members.is_empty() => {
             let members = described.members.len();
             let why = format!("group {} has {members} members; stop them first", args.group);
             return Err(PlanError::Refused(why));
         }
-        Ok(_) => false,
-        Err(error) if error.reason() == Some(Reason::UnknownGroup) && args.topic.is_some() => true,
+        Ok(described) => Some(described.offsets),
+        Err(error) if error.reason() == Some(Reason::UnknownGroup) && args.topic.is_some() => None,
         Err(error) => return Err(error.into()),
     };
+    let is_new = stored.is_none();
     let committed = group.committed().await?;
     let mut offsets = BTreeMap::new();
     let mut changes = Vec::new();
@@ -81,14 +84,30 @@ pub async fn reset(
             args.group
         )));
     }
+    let mut what = text(&args.group, &changes, is_new);
+    let repeated: u64 = stored.iter().flatten().filter_map(|stored| done_behind(stored, &offsets)).sum();
+    if repeated > 0 {
+        what +=
+            &format!("\n  the queue forgets that {repeated} later jobs are done, and delivers them again");
+    }
+    let after = committed.iter().chain(&offsets).map(|(partition, offset)| (*partition, *offset)).collect();
+    what += &Box::pin(stops::after_offsets(client, host, &args.group, &committed, after)).await;
     if !dry_run {
         group.reset(offsets).await?;
     }
-    let what = text(&args.group, &changes, is_new);
     let undo =
         if is_new { vec![Typed::new("group delete", &[&args.group])] } else { undo(&args.group, &changes) };
     let would = format!("reset {what}");
     Ok((ChangeSummary { done: would.clone(), would, deletes: None, undo }, changes))
+}
+
+/// The jobs of a queue that are done, and lie behind both its old and its new start.
+fn done_behind(stored: &CommittedOffset, starts: &BTreeMap<PartitionId, Offset>) -> Option<u64> {
+    let partition =
+        PartitionId { topic_id: TopicId::from_slice(&stored.topic_id).ok()?, index: stored.partition };
+    let skipped = saturate::<usize>(starts.get(&partition)?.get().saturating_sub(stored.offset));
+    let done = stored.queue_state()?.marks().iter().skip(skipped).filter(|mark| **mark == Mark::Done).count();
+    Some(saturate::<u64>(done))
 }
 
 fn text(group: &str, changes: &[ResetTo], is_new: bool) -> String {
@@ -99,7 +118,7 @@ fn text(group: &str, changes: &[ResetTo], is_new: bool) -> String {
     }
     let new = changes.iter().filter(|change| change.from.is_none()).count();
     if new > 0 && !is_new {
-        text.push_str(&format!("\n  {new} had no offset; no command can remove their new offsets"));
+        text.push_str(&format!("\n  {new} had no offset; the undo leaves their new offsets"));
     }
     text
 }
@@ -174,6 +193,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_shifted_queue_repeats_the_jobs_that_are_done_behind_its_new_start() {
+        let partition = PartitionId { topic_id: TopicId([1; 16]), index: 0 };
+        let marks = vec![Mark::Waits(1), Mark::Done, Mark::Waits(0), Mark::Done];
+        let state = plimsoll_proto::queue::QueueState::new(1).next(100, marks, Default::default());
+        let stored = CommittedOffset {
+            topic_id: partition.topic_id.to_bytes(),
+            offset: 10,
+            metadata: state.to_string(),
+            ..Default::default()
+        };
+        for (start, repeated) in [(11, 2), (12, 1), (14, 0)] {
+            let starts = [(partition, Offset::new(start).expect("small"))].into();
+            assert_eq!(done_behind(&stored, &starts), Some(repeated));
+        }
+    }
+
+    #[test]
     fn what_was_committed_comes_back_by_the_undo() {
         let change =
             |topic: &str, partition, from, to| ResetTo { topic: topic.to_owned(), partition, from, to };
@@ -194,7 +230,7 @@ mod tests {
         assert_eq!(undone("two words", &changes), expected);
         let text = text("two words", &changes, false);
         assert!(text.contains("  t/1: 7 -> 0\n"), "{text}");
-        assert!(text.ends_with("  1 had no offset; no command can remove their new offsets"), "{text}");
+        assert!(text.ends_with("  1 had no offset; the undo leaves their new offsets"), "{text}");
         assert!(undo("g", &changes[3..5]).is_empty());
     }
 }

@@ -21,7 +21,7 @@ pub struct Saving {
     pub topic: String,
     /// Size of the topic on the volume.
     pub bytes: u64,
-    /// Estimate of the size that the same records would have with zstd.
+    /// Estimate of the size that the same records would have with gzip.
     pub compressed_bytes: u64,
     pub sampled_bytes: u64,
     pub command: Typed,
@@ -39,13 +39,13 @@ impl Saving {
             bytes: topic_bytes,
             compressed_bytes: u64::try_from(estimate).ok()?,
             sampled_bytes,
-            command: Typed::new("topic alter", &[topic]).flag("--compression", "zstd"),
+            command: Typed::new("topic alter", &[topic]).flag("--compression", "gzip"),
         })
     }
 
     pub fn in_words(&self) -> String {
         format!(
-            "with compression, the {} of {} would take about {} (from a sample of {}); only new records get it",
+            "with compression, the {} of {} would take about {} (from a sample of {}); only new records get it; consumers must know the codec, and all common clients read gzip",
             ByteSize(self.bytes),
             self.topic,
             ByteSize(self.compressed_bytes),

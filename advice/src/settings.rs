@@ -6,7 +6,7 @@ use plimsoll_client::TopicConfig;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_proto::compaction::{self, MILLION};
 use plimsoll_proto::numbers::saturate;
-use plimsoll_proto::settings::{self, Kind, TopicSetting, Zero};
+use plimsoll_proto::settings::{self, Kind, TopicSetting, Zero, named_groups};
 use serde::{Serialize, Serializer};
 
 use crate::given;
@@ -86,6 +86,13 @@ pub fn default(setting: &TopicSetting) -> String {
 /// The value of a topic as users see it.
 pub fn value(setting: &TopicSetting, config: &TopicConfig) -> u64 {
     setting.value(&compaction::as_users_see(config))
+}
+
+/// Every setting of a topic that names these groups: its flag, and its value for people.
+pub fn all(config: &TopicConfig, groups: &str) -> Vec<(&'static str, String)> {
+    let groups = if groups.is_empty() { "none named" } else { groups };
+    let rows = with_flags().map(|(flag, setting)| (flag, readable(setting, value(setting, config))));
+    rows.chain([(named_groups::FLAG, groups.to_owned())]).collect()
 }
 
 fn share(millionths: u64) -> f64 {

@@ -39,8 +39,7 @@ pub struct Trimmed {
     partitions: Vec<TrimmedPartition>,
     /// The sizes are estimates.
     loss: Loss,
-    /// True if a group has not read some of the records, but `loss` names none. The caller may not see that group, or it has
-    /// not committed yet.
+    /// True if a group has not read some of the records, but `loss` names none. The caller may not see that group.
     has_unnamed_reader: bool,
 }
 
@@ -168,11 +167,8 @@ impl Trimmed {
             (0, _) => format!("topic {}: nothing, because it has no such records", self.topic),
             _ => format!("topic {} in {changed} of {} partitions", self.topic, self.partitions.len()),
         };
-        let unnamed = if self.has_unnamed_reader {
-            "; a group that has not committed, or that you may not see, has not read them all"
-        } else {
-            ""
-        };
+        let unnamed =
+            if self.has_unnamed_reader { "; a group that you may not see has not read them all" } else { "" };
         let deletes = format!(
             "{} of its {of_records} records (about {} of {}){}{unnamed}",
             lost.records,

@@ -8,8 +8,10 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use plimsoll_host::retry::Backoff;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{MetadataVersion, ProducerEpoch, ProducerId, SpuId, TopicId};
 use plimsoll_proto::reasons::passes_at_controllers;
+use plimsoll_proto::settings::named_groups;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tonic::{Response, Status};
 use tracing::Instrument as _;
@@ -122,6 +124,34 @@ impl Admin {
         let request =
             v1::CreateTopicRequest { name: name.into(), config: Some(config), ..Default::default() };
         self.create(request).await
+    }
+
+    /// As [`Admin::create_topic`], for a topic that keeps its unread records only for these groups. It keeps all records for a
+    /// group that has not run yet. `config` needs `keeps_unread`, unless there are no groups.
+    ///
+    /// # Errors
+    /// Also `FEATURE_DISABLED`.
+    pub async fn create_topic_for_groups(
+        &self,
+        name: impl Into<String>,
+        config: v1::TopicConfig,
+        groups: &[&str],
+    ) -> Result<TopicId, AdminError> {
+        let mut request =
+            v1::CreateTopicRequest { name: name.into(), config: Some(config), ..Default::default() };
+        named_groups::note(&mut request.kafka_settings, &groups.join(","));
+        self.allow_groups(&groups.join(","))?;
+        self.create(request).await
+    }
+
+    /// Checks that the cluster can name the groups of a topic. Controllers of version 0.3 would ignore the names.
+    #[doc(hidden)]
+    pub fn allow_groups(&self, names: &str) -> Result<(), AdminError> {
+        let level = self.client.metadata().feature_level;
+        match level.require(Feature::NamedGroups) {
+            Err(detail) if !names.is_empty() => Err(AdminError::Refused(Refusal::new(*detail))),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     pub(crate) async fn create(&self, request: v1::CreateTopicRequest) -> Result<TopicId, AdminError> {

@@ -14,6 +14,7 @@ impl Admin {
     /// # Errors
     /// `UNKNOWN_TOPIC`, `INVALID_ARGUMENT`: correct the request. `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
     pub async fn alter_topic(&self, request: v1::AlterTopicRequest) -> Result<v1::TopicConfig, AdminError> {
+        self.allow_groups(request.wait_for_groups())?;
         let altered = self
             .call(&mut false, move |mut admin| {
                 let request = request.clone();

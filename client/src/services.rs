@@ -75,6 +75,7 @@ service!(GroupService(v1::group_client::GroupClient<Channel>) {
     list_groups(ListGroupsRequest) -> ListGroupsResponse;
     describe_group(DescribeGroupRequest) -> DescribeGroupResponse;
     delete_group(DeleteGroupRequest) -> DeleteGroupResponse;
+    delete_offsets(DeleteOffsetsRequest) -> DeleteOffsetsResponse;
 });
 
 service!(MirrorService(v1::mirror_log_client::MirrorLogClient<Channel>) {

@@ -429,7 +429,7 @@ groups:
         labels: { severity: page, kind: fault, code: TOPIC_FULL, from: all }
         annotations:
           summary: "A topic keeps its unread records (`--at-limit keep-unread`), and they fill its size limit"
-          remedy: "Start the consumers of that group, or add some, or raise the size limit. If nobody needs the group, delete it (`plimsoll group delete`). The topic takes records again automatically."
+          remedy: "Start the consumers of that group, or add some, or raise the size limit. If the group no longer needs the topic, take it out of `--wait-for-groups`, or delete its offsets (`plimsoll group delete --topic`). The topic takes records again automatically."
           next: |-
             plimsoll cluster health
           runbook: "docs/runbooks.md#topic_full"
@@ -444,7 +444,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: TOPIC_NEAR_LIMIT, from: all }
         annotations:
           summary: "A topic keeps its unread records (`--at-limit keep-unread`), and they take half of its size limit"
-          remedy: "Start the consumers of that group, or add some, or raise the size limit. If nobody needs the group, delete it (`plimsoll group delete`)."
+          remedy: "Start the consumers of that group, or add some, or raise the size limit. If the group no longer needs the topic, take it out of `--wait-for-groups`, or delete its offsets (`plimsoll group delete --topic`)."
           next: |-
             plimsoll cluster health
           runbook: "docs/runbooks.md#topic_near_limit"
@@ -729,7 +729,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: UNREAD_RECORDS_AT_RISK, from: all }
         annotations:
           summary: "group {{ $labels.group }}: The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up"
-          remedy: "Start its consumers, or add some, or raise the limits of the topic. If they read but never commit, let them commit. If nobody needs the group, delete it (`plimsoll group delete`)."
+          remedy: "Start its consumers, or add some, or raise the limits of the topic. If nobody needs the group, delete it (`plimsoll group delete`)."
           next: |-
             plimsoll group describe -- '{{ $labels.group | reReplaceAll "'" "'\\''" }}'
           runbook: "docs/runbooks.md#unread_records_at_risk"

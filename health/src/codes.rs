@@ -185,13 +185,13 @@ codes! {
     TopicFull "TOPIC_FULL" Critical
         cause "A topic keeps its unread records (`--at-limit keep-unread`), and they fill its size limit. The finding names the group that is furthest behind."
         effect "Its producers are refused with TOPIC_FULL, and retry until their time-out. No record is lost."
-        remedy "Start the consumers of that group, or add some, or raise the size limit. If nobody needs the group, delete it (`plimsoll group delete`). The topic takes records again automatically."
+        remedy "Start the consumers of that group, or add some, or raise the size limit. If the group no longer needs the topic, take it out of `--wait-for-groups`, or delete its offsets (`plimsoll group delete --topic`). The topic takes records again automatically."
         next "plimsoll topic describe TOPIC"
         alert page(30, Per::Topic, Source::AllNodes);
     TopicNearLimit "TOPIC_NEAR_LIMIT" Note
         cause "A topic keeps its unread records (`--at-limit keep-unread`), and they take half of its size limit. The finding names the group that is furthest behind."
         effect "None yet. When they fill the limit, the topic refuses its producers."
-        remedy "Start the consumers of that group, or add some, or raise the size limit. If nobody needs the group, delete it (`plimsoll group delete`)."
+        remedy "Start the consumers of that group, or add some, or raise the size limit. If the group no longer needs the topic, take it out of `--wait-for-groups`, or delete its offsets (`plimsoll group delete --topic`)."
         next "plimsoll topic describe TOPIC"
         alert ticket(60, Per::Topic, Source::AllNodes);
     DiskInodes "DISK_INODES" Critical
@@ -367,9 +367,9 @@ codes! {
         next "plimsoll group describe GROUP"
         alert ticket(30, Per::Group, Source::AllNodes);
     UnreadRecordsAtRisk "UNREAD_RECORDS_AT_RISK" Note
-        cause "The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up. A group without a commit counts from the time at which it joined."
-        effect "None yet, unless the group has no commit. The finding says when the first unread records will be deleted."
-        remedy "Start its consumers, or add some, or raise the limits of the topic. If they read but never commit, let them commit. If nobody needs the group, delete it (`plimsoll group delete`)."
+        cause "The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up."
+        effect "None yet. The finding says when the first unread records will be deleted."
+        remedy "Start its consumers, or add some, or raise the limits of the topic. If nobody needs the group, delete it (`plimsoll group delete`)."
         next "plimsoll group describe GROUP"
         follows [UnreadRecordsDeleted]
         alert ticket(60, Per::Group, Source::AllNodes);

@@ -15,6 +15,8 @@ pub enum Action {
     RecordsDeleted,
     OffsetsReset,
     OffsetsDeleted,
+    /// Offsets no longer hold the unread records of a topic.
+    OffsetsExpired,
     GroupDeleted,
     TransactionAborted,
     VolumeOrdered,
@@ -26,10 +28,11 @@ pub enum Action {
 
 impl Action {
     /// The kinds of their events, in the order of the variants.
-    pub const KINDS: [&str; 9] = [
+    pub const KINDS: [&str; 10] = [
         "records_deleted",
         "offsets_reset",
         "offsets_deleted",
+        "offsets_expired",
         "group_deleted",
         "transaction_aborted",
         "volume_ordered",

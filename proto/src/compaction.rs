@@ -40,6 +40,7 @@ impl CleaningWait {
             Self::MinLag => Some("min_lag"),
             Self::Room => Some("room"),
             Self::Repair => Some("repair"),
+            Self::Unread => Some("unread"),
             Self::Transaction => Some("transaction"),
             Self::Replicas => Some("replicas"),
         }
@@ -54,6 +55,7 @@ impl CleaningWait {
             Self::MinLag => "cleaning waits for the minimum compaction lag",
             Self::Room => "cleaning waits for room",
             Self::Repair => "cleaning waits for a repair",
+            Self::Unread => "cleaning waits until the groups have read the records",
             Self::Transaction => "cleaning waits for an open transaction",
             Self::Replicas => "expired tombstones wait for another replica",
         }

@@ -120,7 +120,9 @@ macro_rules! features {
 }
 
 // Each row has the form: Name = 16, "words for messages";
-features! {}
+features! {
+    NamedGroups = 16, "naming the groups of a topic";
+}
 
 impl fmt::Display for Feature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -15,7 +15,7 @@ impl TopicHolder {
     pub fn in_words(self, group: &str) -> String {
         match self {
             Self::Group => format!("{group} is furthest behind"),
-            Self::NoGroup => "no group reads the topic".to_owned(),
+            Self::NoGroup => "no group has committed an offset there".to_owned(),
             Self::Unknown => "the coordinators of the groups have not told what was read".to_owned(),
         }
     }

@@ -3,11 +3,11 @@
 //! Servers enforce these rules. Dry runs use them, too.
 
 use crate::compaction::{LIMITS, is_cleaned};
-use crate::settings::TopicSetting;
 use crate::settings::table::{
     CLEANUP_POLICY, DELETE_RETENTION, KEEPS_UNREAD, MIN_COMPACTION_LAG, MIN_RETENTION, ON_PRESSURE,
     REMOTE_STORAGE,
 };
+use crate::settings::{TopicSetting, named_groups};
 use crate::v1::{ErrorDetail, Reason, TopicConfig};
 
 /// Checks that a request may delete the topic `name`, or some of its records.
@@ -35,6 +35,22 @@ pub fn allow_change(name: &str, before: &TopicConfig, after: &TopicConfig) -> Re
         }
         None => Ok(()),
     }
+}
+
+/// Checks that the topic `name` may change the list of its groups.
+///
+/// # Errors
+/// `TOPIC_PROTECTED` if a group would no longer hold records.
+pub fn allow_groups(
+    name: &str,
+    config: &TopicConfig,
+    before: &str,
+    after: &str,
+) -> Result<(), Box<ErrorDetail>> {
+    if config.is_protected && config.keeps_unread && named_groups::releases(before, after) {
+        return Err(refusal(name, "with this change of its groups, some would no longer hold records"));
+    }
+    Ok(())
 }
 
 /// A setting whose change deletes records that the topic has kept so far.

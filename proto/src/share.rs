@@ -48,6 +48,8 @@ pub struct HeldSize {
 }
 
 /// As [`share`]. Unread records beyond the share lower it, so that other partitions delete their read records instead.
+///
+/// The result is safe only together with these sizes: a partition must keep its `unread_bytes` even after they are read.
 pub fn share_beside_unread(limit: u64, sizes: &[HeldSize]) -> u64 {
     let plain = share(limit, sizes.iter().map(|size| size.bytes));
     if sizes.iter().all(|size| size.unread_bytes <= plain) {

@@ -90,7 +90,8 @@ def topic_settings(tools: Tools) -> None:
     topic = "configs --entity-type topics --entity-name settings"
     tools.run(f"{topic} --alter --add-config flush.messages=5,retention.ms=0,delete.retention.ms=7")
     tools.run(f"{topic} --describe", " flush.messages=5 ", " retention.ms=0 ", "type=LogAppendTime ")
-    assert "flush ack" in tools.cluster.plimsoll("topic", "describe", "settings")
+    described = tools.cluster.plimsoll("topic", "describe", "settings")
+    assert ["flush", "ack"] in [line.split() for line in described.splitlines()]
     # What Plimsoll's own command changes must not read back as it was set before.
     tools.cluster.plimsoll(
         "topic", "alter", "settings", "--flush", "os", "--retention", "1s", "--timestamps", "create"

@@ -196,9 +196,21 @@ mod long_seeds {
 
     #[test]
     fn a_topic_keeps_unread_records_under_either_limit() {
-        for seed in [1, 2] {
-            whole_with(seed, &Features::of([Feature::Kept]));
+        let mut casts = vec![
+            "Named, has_late_group: true",
+            "Committed",
+            "Divided",
+            "has_idle_group: true",
+            "has_new_groups: true",
+        ];
+        for seed in 1..30 {
+            let lines = whole_with(seed, &Features::of([Feature::Kept])).lines;
+            casts.retain(|cast| !lines.iter().any(|line| line.contains("kept has") && line.contains(cast)));
+            if casts.is_empty() {
+                return;
+            }
         }
+        panic!("no seed has {casts:?}");
     }
 
     #[test]

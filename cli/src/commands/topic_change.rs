@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
 use crate::commands::topic;
-use crate::commands::topic::settings::{SettingArgs, help, parser};
+use crate::commands::topic::settings::{GroupsArg, SettingArgs, help, parser};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::known;
@@ -26,6 +26,8 @@ pub(crate) struct AlterArgs {
     names: Vec<String>,
     #[command(flatten)]
     settings: SettingArgs<false>,
+    #[command(flatten)]
+    groups: GroupsArg,
     /// Turns remote storage off, and deletes the records that the disks have evicted; try it with --dry-run
     #[arg(long, conflicts_with = "remote_storage")]
     no_remote_storage: bool,
@@ -74,6 +76,7 @@ impl From<RetentionArgs> for AlterArgs {
         Self {
             names: args.topics,
             settings: SettingArgs(request),
+            groups: GroupsArg::default(),
             no_remote_storage: false,
             connect: args.connect,
             change: args.change,
@@ -108,7 +111,7 @@ struct Many {
 }
 
 pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
-    let mut request = args.settings.0;
+    let mut request = args.groups.with(&args.settings.0)?;
     if args.no_remote_storage {
         (request.remote_storage, request.deletes_evicted) = (Some(false), true);
     }

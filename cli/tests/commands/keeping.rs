@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use plimsoll_client::{Client, OnFull, Record};
+use plimsoll_client::{Client, Offset, OnFull, PartitionId, Record};
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::v1::{self, Reason, admin_client::AdminClient};
 use serde_json::{Value, json};
@@ -118,7 +118,7 @@ fn a_topic_that_no_group_reads_deletes_nothing_for_its_size() {
     ));
     shop.write("t --partition 0", 1700);
     let (code, said) = shop.offer("t --partition 1 --on-full fail", 1700);
-    assert!(code == 20 && said.contains("no group reads the topic"), "{code} {said}");
+    assert!(code == 20 && said.contains("no group has committed"), "{code} {said}");
     assert_eq!(shop.figures("t", "log_start"), [0, 0]);
     assert!(shop.figures("t", "bytes").iter().sum::<u64>() < 2 * MIB + MIB / 4);
     block_on(async {
@@ -136,6 +136,115 @@ fn a_topic_that_no_group_reads_deletes_nothing_for_its_size() {
     );
     shop.must("topic trim t --all");
     shop.write("t", 1000);
+}
+
+#[test]
+fn a_topic_that_names_its_groups_waits_only_for_them() {
+    let shop = Shop::start("named-groups");
+    shop.must(&format!("topic create t --retention-bytes 1MiB --wait-for-groups billing,audit {SMALL}"));
+    shop.says("group list", 0, &["audit", "billing"]);
+    shop.must("group reset look --topic t --to earliest");
+    shop.says("topic describe t", 0, &["keep-unread", "audit,billing", "compression", "protection"]);
+    assert_eq!(shop.offer("t --on-full fail", 3000).0, 20);
+    let end = shop.figures("t", "high_watermark")[0];
+    assert_eq!(shop.json("group describe audit")["lag"], end);
+    shop.says("group delete audit", 1, &["--wait-for-groups"]);
+    for group in ["audit", "billing"] {
+        let read = shop.says(&format!("consume t --group {group} --from latest --until-end"), 0, &[]);
+        assert_eq!(read.lines().filter(|line| line.starts_with('x')).count() as u64, end);
+    }
+    shop.write("t", 800);
+    eventually(|| Some(()).filter(|()| shop.figures("t", "log_start")[0] > 0).ok_or("look holds".to_owned()));
+
+    for line in ["group reset audit --to earliest", "topic alter t --wait-for-groups audit,new"] {
+        shop.says(&format!("{line} --dry-run"), 0, &["then refuses its producers"]);
+    }
+    shop.must("topic alter t --protection on");
+    shop.says("topic alter t --wait-for-groups audit", 1, &["TOPIC_PROTECTED"]);
+    shop.must("topic alter t --protection off");
+    shop.says("topic alter t --at-limit delete", 0, &["--at-limit keep-unread --wait-for-groups"]);
+    assert_eq!(shop.json("topic describe t")["topic"]["wait_for_groups"], json!([]));
+    shop.says("topic alter t --at-limit delete --wait-for-groups a", 2, &[]);
+    shop.says("topic defaults set --at-limit keep-unread", 1, &["changelog"]);
+}
+
+#[test]
+fn a_running_group_loses_its_offsets_only_in_a_topic_that_it_does_not_read() {
+    let shop = Shop::start("left-topic");
+    shop.must("topic create read left --retention-bytes 1MiB --at-limit keep-unread");
+    for topic in ["read", "left"] {
+        shop.must(&format!("group reset g --topic {topic} --to earliest"));
+    }
+    block_on(async {
+        let client = Client::builder().controllers([&shop.cluster.controller]).build().await.unwrap();
+        let group = client.group("g");
+        let _member = group.topics(["read"]).build().await.unwrap();
+        let [read, left] = ["read", "left"].map(|topic| client.topic_id(topic).unwrap());
+        assert_eq!(group.delete_offsets(read).await.unwrap_err().reason(), Some(Reason::GroupActive));
+        shop.says("group delete g --topic left", 0, &["1 partitions", "unless a group commits"]);
+        assert!(group.committed().await.unwrap().keys().all(|partition| partition.topic_id != left));
+        assert_eq!(group.committed().await.unwrap().len(), 1);
+    });
+}
+
+#[test]
+fn an_expiry_that_releases_unread_records_is_an_event_and_spares_named_groups() {
+    let cluster =
+        Cluster::start_with("expiry", &["--console-listen", "127.0.0.1:0", "--offsets-retention", "3s"]);
+    let shop = Shop { browser: Browser::of(&cluster.server), cluster };
+    shop.must("topic create t --retention-bytes 1MiB --at-limit keep-unread");
+    shop.must("topic create named --retention-bytes 1MiB --wait-for-groups g");
+    for topic in ["named", "t"] {
+        shop.write(topic, 10);
+        shop.must(&format!("group reset g --topic {topic} --to 3"));
+    }
+    eventually(|| {
+        let said = shop.says("events --kind offsets_expired", 0, &[]);
+        if said.contains("no longer holds 7 unread records") { Ok(()) } else { Err(said) }
+    });
+    let left = &shop.json("group describe g")["offsets"];
+    assert_eq!((left.as_array().unwrap().len(), &left[0]["topic"]), (1, &json!("named")));
+    assert_eq!(left[0]["committed"], 3);
+}
+
+#[test]
+fn aborted_records_after_a_commit_hold_nothing() {
+    let shop = Shop::start("aborted");
+    shop.must(&format!("topic create t --retention-bytes 256KiB --at-limit keep-unread {SMALL}"));
+    shop.must("group reset g --topic t --to earliest");
+    block_on(async {
+        let client = Client::builder().controllers([&shop.cluster.controller]).build().await.unwrap();
+        let mut job = client.transactional_producer("job").build().await.unwrap();
+        let partition = PartitionId { topic_id: client.topic_id("t").unwrap(), index: 0 };
+        for round in 0..20 {
+            job.send("t", Record::new("x".repeat(40_000))).await.unwrap();
+            job.flush().await.unwrap();
+            job.abort().await.unwrap();
+            if round == 12 {
+                // A consumer repeats its commit, which now lies before the start of the log.
+                client.group("g").reset([(partition, Offset::new(1).unwrap())].into()).await.unwrap();
+            }
+        }
+    });
+    shop.write("t", 10);
+    let end = shop.figures("t", "high_watermark")[0];
+    let start = shop.figures("t", "log_start")[0];
+    let committed = shop.json("group describe g")["offsets"][0]["committed"].as_u64().unwrap();
+    assert!((start.max(2)..=end - 10).contains(&committed), "{committed} of {start}..{end}");
+}
+
+#[test]
+fn cleaning_leaves_unread_records_to_their_group() {
+    let shop = Shop::start("clean-unread");
+    let settings =
+        format!("--cleanup-policy compact,delete --retention-bytes 8MiB --max-compaction-lag 1s {SMALL}");
+    shop.must(&format!("topic create t {settings} --wait-for-groups g"));
+    shop.write("t --key same", 1000);
+    let cleaning = || shop.json("topic describe t")["topic"]["partitions"][0]["cleaning"].to_string();
+    eventually(|| Some(cleaning()).filter(|said| said.contains("groups have read")).ok_or_else(cleaning));
+    let read = shop.says("consume t --group g --until-end", 0, &[]);
+    assert_eq!(read.lines().filter(|line| line.ends_with('x')).count(), 1000);
+    eventually(|| Some(shop.figures("t", "bytes")[0]).filter(|bytes| *bytes < MIB / 2).ok_or_else(cleaning));
 }
 
 #[test]
@@ -232,7 +341,7 @@ fn a_protected_topic_loses_no_record_until_a_step_of_its_own_lifts_the_protectio
 fn the_plan_of_a_disk_foretells_what_compression_saves() {
     let shop = Shop::start("compression");
     shop.must("topic create plain");
-    shop.must("topic create packed --compression zstd");
+    shop.must("topic create packed --compression gzip");
     let event = |n: u64| format!("{{\"order\":{},\"state\":\"paid\",\"shop\":\"web-{}\"}}\n", n * n, n % 7);
     let lines: String = (0..60_000).map(event).collect();
     for topic in ["plain", "packed"] {
@@ -250,7 +359,7 @@ fn the_plan_of_a_disk_foretells_what_compression_saves() {
     assert_eq!(savings.iter().map(|saving| &saving["topic"]).collect::<Vec<_>>(), ["plain"], "{plan:#}");
     let foretold = savings[0]["compressed_bytes"].as_u64().unwrap();
     assert!(foretold.abs_diff(packed) < packed / 3, "{foretold}, really {packed}");
-    shop.says("disk plan", 0, &["plimsoll topic alter plain --compression zstd"]);
+    shop.says("disk plan", 0, &["plimsoll topic alter plain --compression gzip", "must know the codec"]);
     let disks = shop.json("disk");
     let volume = disks["volumes"][0]["volume_id"].as_str().unwrap();
     shop.browser.until(&format!("/volume?spu=1&id={volume}"), "id=\"saving-plain\"");

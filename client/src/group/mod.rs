@@ -138,7 +138,7 @@ impl Group {
     }
 
     /// Returns the committed offsets by partition. The answer includes every commit that was acknowledged
-    /// before the call.
+    /// before the call. In a topic that names the group, the start of the log stands for a missing commit.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -162,7 +162,7 @@ impl Group {
     /// Deletes a group without members, and its committed offsets.
     ///
     /// # Errors
-    /// `GROUP_ACTIVE`, `UNKNOWN_GROUP`.
+    /// `GROUP_ACTIVE`, `UNKNOWN_GROUP`; `INVALID_ARGUMENT` while a topic names the group.
     pub async fn delete(&self) -> Result<(), GroupError> {
         calls::call(&self.client, &self.name, |mut groups| {
             let request = v1::DeleteGroupRequest { group: self.name.clone() };
@@ -170,6 +170,20 @@ impl Group {
         })
         .await
         .map(|_| ())
+    }
+
+    /// Deletes the offsets in one topic. The group may have members that read other topics.
+    ///
+    /// # Errors
+    /// As [`Group::delete`]; `GROUP_ACTIVE` only if a member may read this topic.
+    pub async fn delete_offsets(&self, topic_id: TopicId) -> Result<(), GroupError> {
+        calls::call(&self.client, &self.name, |mut groups| {
+            let request =
+                v1::DeleteOffsetsRequest { group: self.name.clone(), topic_id: topic_id.to_bytes() };
+            async move { groups.delete_offsets(request).await }
+        })
+        .await
+        .map(drop)
     }
 }
 
@@ -195,6 +209,10 @@ impl Client {
     }
 
     async fn groups_of(&self, wanted: calls::Coordinators) -> Result<Vec<v1::GroupInfo>, GroupError> {
+        // A named group holds records even in a cluster that has no coordinators yet.
+        if self.metadata().topics.values().any(|topic| !topic.named_groups().is_empty()) {
+            calls::ensure_topic(self).await?;
+        }
         let found = calls::call_all(self, wanted, Connections::group, |mut groups| async move {
             let answer = groups.list_groups(v1::ListGroupsRequest {}).await?.into_inner();
             Ok((answer.groups, answer.partitions))

@@ -191,7 +191,7 @@ impl Order {
         match &self.action {
             Action::Create(name, config) => Box::pin(create(&session.client, name, **config, dry_run)).await,
             Action::DeleteGroup(name) => Ok(Outcome {
-                told: Box::pin(groups::delete(&session.client, name, dry_run)).await?,
+                told: Box::pin(groups::delete(&session.client, &session.host, name, None, dry_run)).await?,
                 warnings: Vec::new(),
             }),
             Action::Limit(request) => Box::pin(limit(session, request, dry_run)).await,

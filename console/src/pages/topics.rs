@@ -171,9 +171,7 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
             h2 { "Settings" }
             dl.card.settings {
                 (figure("replicas", topic.config.replicas))
-                @for (flag, setting) in settings::with_flags() {
-                    (figure(flag, settings::readable(setting, settings::value(setting, &topic.config))))
-                }
+                @for (flag, value) in settings::all(&topic.config, info.named_groups()) { (figure(flag, value)) }
             }
         }
     };

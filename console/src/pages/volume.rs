@@ -222,7 +222,7 @@ fn room(visit: &Visit, volume: &Volume, detail: &Detail) -> Markup {
                 p id={ "saving-" (saving.topic) } {
                     (capital(&saving.in_words())) ". "
                     @if visit.may(Operation::Alter, Resource::Topic(&saving.topic)) {
-                        a href=(links::to("/change/limit", &[("topic", &saving.topic), ("compression", "zstd")])) { "Compress\u{2026}" }
+                        a href=(links::to("/change/limit", &[("topic", &saving.topic), ("compression", "gzip")])) { "Compress\u{2026}" }
                     }
                 }
             }

@@ -2,7 +2,7 @@
 
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::protection;
-use plimsoll_proto::settings::{flush, minimum};
+use plimsoll_proto::settings::{flush, minimum, named_groups};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::shared::Shared;
@@ -28,6 +28,9 @@ pub(super) async fn alter(
         protection::allow_change(&topic.name, &topic.config, &config).map_err(|detail| *detail)?;
         super::remote::allow(shared, &config).await?;
         let mut wanted = kafka_settings::after(topic, &request, &config);
+        if let Some(names) = &request.wait_for_groups {
+            named_groups::note(&mut wanted, names);
+        }
         if request.kafka_settings.is_none() {
             minimum::note(&mut wanted, request.min_in_sync());
             if request.flush.is_some() {
@@ -35,6 +38,10 @@ pub(super) async fn alter(
             }
         }
         kafka_settings::check(&wanted)?;
+        kafka_settings::check_groups(&wanted, &config, view.state.feature_level())?;
+        let named = named_groups::list(&topic.kafka_settings);
+        protection::allow_groups(&topic.name, &topic.config, named, named_groups::list(&wanted))
+            .map_err(|detail| *detail)?;
         let shown = Some(flush::acting(config, &wanted, topic.inherited.as_ref()));
         if config == topic.config && wanted == topic.kafka_settings {
             let version = view.state.version().0;

@@ -4,8 +4,9 @@
 //! overrides.
 
 use plimsoll_proto::compaction::LIMITS;
+use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::settings::table::{FOR_CLEANING, FOR_REMOTE_STORAGE};
-use plimsoll_proto::settings::{flush, kafka};
+use plimsoll_proto::settings::{flush, kafka, named_groups};
 use plimsoll_proto::topic::{KafkaSettings, keeps_everything};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
@@ -29,6 +30,25 @@ pub(super) fn check(settings: &KafkaSettings) -> Result<(), ErrorDetail> {
         return Err(answer::invalid(why));
     }
     Ok(())
+}
+
+/// Checks the groups that a topic with this configuration names.
+pub(super) fn check_groups(
+    settings: &KafkaSettings,
+    config: &v1::TopicConfig,
+    level: FeatureLevel,
+) -> Result<(), ErrorDetail> {
+    let names = named_groups::list(settings);
+    if names.is_empty() {
+        return Ok(());
+    }
+    if named_groups::SETTING.values.normal(names).is_none_or(|normal| normal.is_empty()) {
+        return Err(answer::invalid("give valid names of groups, between commas"));
+    }
+    if !config.keeps_unread {
+        return Err(answer::invalid("only a topic that keeps unread records can name its groups"));
+    }
+    level.require(Feature::NamedGroups).map_err(|detail| *detail)
 }
 
 /// Checks that the topic still is as the sender of the request saw it.
@@ -82,6 +102,7 @@ pub(super) fn after(
         "remote.storage.enable" => remote,
         "remote.log.copy.disable" if remote => true,
         "segment.bytes" if segment => true,
+        _ if name == named_groups::SETTING.name => !after.keeps_unread,
         _ => kafka::named(name).is_some_and(|setting| {
             setting.requested(request).is_some()
                 || (policy && LIMITS.contains(&setting))

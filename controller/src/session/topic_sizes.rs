@@ -25,7 +25,16 @@ pub(super) struct Report<'a> {
 #[derive(Clone, Copy, Debug)]
 struct Size {
     held: HeldSize,
+    /// The most unread bytes since the last sweep, and between the two sweeps before.
+    peaks: [u64; 2],
     expires: Duration,
+}
+
+impl Size {
+    /// Other partitions may have deleted records in favour of unread ones here. So those stay until the sizes show that.
+    fn staying(&self) -> HeldSize {
+        HeldSize { unread_bytes: self.peaks[0].max(self.peaks[1]).min(self.held.bytes), ..self.held }
+    }
 }
 
 /// One size for each partition, so a partition never counts twice when its leader changes.
@@ -54,34 +63,39 @@ impl TopicSizes {
             for ((index, bytes), unread_bytes) in reported.partitions.iter().zip(&reported.bytes).zip(unread)
             {
                 if leader(*index) == Some(report.spu) {
-                    sizes.insert(*index, Size { held: HeldSize { bytes: *bytes, unread_bytes }, expires });
+                    let [latest, earlier] = sizes.get(index).map_or([0; 2], |size| size.peaks);
+                    let held = HeldSize { bytes: *bytes, unread_bytes };
+                    sizes.insert(*index, Size { held, peaks: [latest.max(unread_bytes), earlier], expires });
                 }
             }
             let limit_bytes = topic.config.retention_topic_bytes;
-            let fresh: Vec<HeldSize> =
-                sizes.values().filter(|size| now < size.expires).map(|size| size.held).collect();
-            let most_unread = sizes
-                .iter()
-                .filter(|(_, size)| now < size.expires)
-                .max_by_key(|(_, size)| size.held.unread_bytes);
+            let fresh = || sizes.iter().filter(|(_, size)| now < size.expires);
+            let staying: Vec<HeldSize> = fresh().map(|(_, size)| size.staying()).collect();
+            let share_bytes = share_beside_unread(limit_bytes, &staying);
+            let held = fresh().map(|(index, size)| (*index, size.staying().unread_bytes));
+            let most_unread = fresh().max_by_key(|(_, size)| size.held.unread_bytes);
             Some(v1::TopicShare {
                 most_unread_partition: most_unread
                     .filter(|(_, size)| size.held.unread_bytes > 0)
                     .map_or(0, |(index, _)| *index),
                 topic_id: id.to_bytes(),
                 limit_bytes,
-                share_bytes: share_beside_unread(limit_bytes, &fresh),
-                unread_bytes: fresh.iter().fold(0, |sum, size| size.unread_bytes.saturating_add(sum)),
+                share_bytes,
+                larger_shares: held.filter(|(_, bytes)| *bytes > share_bytes).collect(),
+                unread_bytes: fresh().fold(0, |sum, (_, size)| size.held.unread_bytes.saturating_add(sum)),
             })
         };
         report.topics.iter().take(HEARTBEAT_TOPICS_MAX).filter_map(exchange).collect()
     }
 
-    /// Forgets topics that no node reports any more.
+    /// Forgets topics that no node reports any more, and old peaks.
     fn sweep(&mut self, now: Duration) {
         if now >= self.next_sweep {
             self.next_sweep = now.saturating_add(SIZE_LIFETIME);
             self.topics.retain(|_, sizes| sizes.values().any(|size| now < size.expires));
+            for size in self.topics.values_mut().flat_map(BTreeMap::values_mut) {
+                size.peaks = [size.held.unread_bytes, size.peaks[0]];
+            }
         }
     }
 }

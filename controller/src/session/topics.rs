@@ -51,6 +51,7 @@ pub(super) async fn create(
         if !internal {
             new.inherit(&view.state, request.mirror.is_some());
             super::remote::allow(shared, &new.config).await?;
+            kafka_settings::check_groups(&new.kafka, &new.config, view.state.feature_level())?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));

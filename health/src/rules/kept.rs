@@ -32,7 +32,11 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
 }
 
 fn detail(held: &HeldTopic) -> String {
-    let refuses = if held.is_full { "refuses its producers; " } else { "" };
+    let refuses = match (held.is_full, held.unread_bytes >= held.limit_bytes) {
+        (true, true) => "refuses its producers; ",
+        (true, false) => "has refused its producers in the last 30 s; ",
+        (false, _) => "",
+    };
     let part = held.partition.map_or_else(String::new, |index| format!(" in partition {index}"));
     let group = if held.group.is_empty() { "a group".to_owned() } else { format!("group {}", held.group) };
     format!(

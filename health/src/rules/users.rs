@@ -31,10 +31,8 @@ pub(super) fn groups(picture: &Picture<'_>, found: &mut Occurrences) {
         let Some(topic) = hidden::topic(picture, &sum.topic_id) else { continue };
         let is_hidden = sum.group.is_empty();
         let name = if is_hidden { HIDDEN_GROUP } else { &sum.group };
-        let uncommitted =
-            if sum.is_uncommitted { "; it has committed no offset since it joined" } else { "" };
         for (code, detail) in problems(sum, &topic) {
-            let member = Member { name: name.to_owned(), detail: detail + uncommitted, since_ms: None };
+            let member = Member { name: name.to_owned(), detail, since_ms: None };
             let names = if is_hidden { Vec::new() } else { vec![("GROUP", sum.group.clone())] };
             found.add_at(Subject::Group(sum.group.clone()), code, member, names);
         }
@@ -55,18 +53,12 @@ fn add(sum: &mut GroupAtRisk, part: &GroupAtRisk) {
     sum.unread_records = sum.unread_records.saturating_add(part.unread_records);
     sum.lost_records = sum.lost_records.saturating_add(part.lost_records);
     sum.loses_in_ms = sum.loses_in_ms.into_iter().chain(part.loses_in_ms).min();
-    sum.is_uncommitted &= part.is_uncommitted;
 }
 
 fn problems(group: &GroupAtRisk, topic: &str) -> Vec<(Code, String)> {
     let unread = group.unread_records;
     let mut problems = Vec::new();
-    if group.lost_records > 0 && group.is_uncommitted {
-        // Some consumers read everything and never commit.
-        let detail =
-            format!("it may not have read {} records of {topic} that were deleted", group.lost_records);
-        problems.push((Code::UnreadRecordsAtRisk, detail));
-    } else if group.lost_records > 0 {
+    if group.lost_records > 0 {
         let detail = format!("{} records of {topic} were deleted before it read them", group.lost_records);
         problems.push((Code::UnreadRecordsDeleted, detail));
     } else if let Some(ms) = group.loses_in_ms {

@@ -226,9 +226,15 @@ async fn of_group(
     if !member.is_outsider() {
         broker.groups.may_fetch(group, member).await?;
     }
-    let request = v1::FetchOffsetsRequest { group: group.to_string(), partitions: Vec::new() };
-    let (fetched, pending) = broker.groups.fetch_with_pending(request).await?;
     let image = broker.image();
+    let listed = asked.iter().flatten().filter_map(|(topic, indexes)| {
+        Some(v1::TopicPartitions {
+            topic_id: visible::by_name(&image, &topic.name)?.topic_id.clone(),
+            partitions: indexes.iter().filter_map(|index| u32::try_from(*index).ok()).collect(),
+        })
+    });
+    let request = v1::FetchOffsetsRequest { group: group.to_string(), partitions: listed.collect() };
+    let (fetched, pending) = broker.groups.fetch_with_pending(request).await?;
     let mut known = by_topic(&fetched.offsets);
     for partition in pending.iter().filter(|_| is_stable) {
         let unstable = Committed { code: Code::UnstableOffsetCommit.code(), ..Committed::NONE };

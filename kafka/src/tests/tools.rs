@@ -141,3 +141,24 @@ async fn a_node_has_a_number_of_partitions_for_clients_that_give_none() {
     let found = found.filter(|setting| &*setting.name == "num.partitions").map(|setting| &setting.value);
     assert_eq!(found.collect::<Vec<_>>(), [&Some(text(DEFAULT_PARTITIONS.to_string()))]);
 }
+
+/// With -1, the consumer would begin at the end.
+#[tokio::test]
+async fn a_named_group_gets_the_start_of_the_log_or_an_error() {
+    let broker = TestBroker::start().await;
+    let mut wire = broker.connect();
+    assert_eq!(committed(&mut wire).await, -1);
+    broker.change(|image| {
+        let topic = image.topics.get_mut(&crate::testing::TOPIC_ID).expect("it exists");
+        plimsoll_proto::settings::named_groups::note(&mut topic.kafka_settings, "g");
+    });
+    assert_eq!(committed(&mut wire).await, 0);
+    broker.change(|image| {
+        image.topics.get_mut(&crate::testing::TOPIC_ID).expect("it exists").partitions[0].leader = 0;
+    });
+    let request = sample(ApiKey::OffsetFetch, 9).expect("a request");
+    let ResponseKind::OffsetFetch(answer) = wire.ask(ApiKey::OffsetFetch, 9, &request).await else {
+        panic!("another answer")
+    };
+    assert_eq!(answer.groups[0].error_code, Code::CoordinatorLoadInProgress.code());
+}

@@ -117,6 +117,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Group/ListGroups", Needs::Login),
     ("plimsoll.v1.Group/DescribeGroup", Needs::On(Describe)),
     ("plimsoll.v1.Group/DeleteGroup", Needs::On(Delete)),
+    ("plimsoll.v1.Group/DeleteOffsets", Needs::On(Delete)),
     ("plimsoll.v1.Group/GroupCommits", Needs::Server),
     ("plimsoll.v1.Group/GroupFloors", Needs::Server),
     ("plimsoll.v1.Group/LowerFloors", Needs::Server),

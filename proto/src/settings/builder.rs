@@ -29,6 +29,13 @@ impl TopicSettings {
         Self { replicas, ..self }
     }
 
+    /// The only groups that hold records in a topic that keeps unread ones. Without names, every group with a commit does. Only
+    /// [`Self::change_of`] carries them; a new topic gets them from `create_topic_for_groups`.
+    pub fn wait_for_groups(mut self, groups: &[&str]) -> Self {
+        self.request.wait_for_groups = Some(groups.join(","));
+        self
+    }
+
     /// The configuration of a new topic, for `create_topic`.
     pub fn build(self) -> TopicConfig {
         new_config(self.partitions, self.replicas, &self.request)

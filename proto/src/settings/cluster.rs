@@ -3,6 +3,7 @@
 use prost::Message as _;
 
 use super::kafka::KafkaSetting;
+use super::table::KEEPS_UNREAD;
 use super::{ALL, Kind, group, letters};
 use crate::invalid::Invalid;
 use crate::topic::{ConfigError, REPLICAS_MAX, with_defaults};
@@ -20,6 +21,12 @@ pub enum SettingsError {
     /// No such setting exists, or it can't have a default.
     #[error("{0:.100} can't be set here")]
     Unknown(String),
+    /// `--at-limit keep-unread` was asked for.
+    #[error(
+        "keeping unread records can't be a default: a topic without a group, such as a changelog, would refuse its \
+         producers for ever; set it for each topic"
+    )]
+    KeepsUnread,
     /// The value does not fit its setting.
     #[error("the value of {0} is not valid; give {1}")]
     Value(&'static str, String),
@@ -117,6 +124,7 @@ fn change_default(defaults: &mut TopicDefaults, change: &TopicDefaultChange) -> 
         _ => value <= setting.largest(),
     };
     match change.value {
+        Some(1) if *setting == KEEPS_UNREAD => return Err(SettingsError::KeepsUnread),
         Some(value) if fits(value) => defaults.values.insert(change.field.clone(), value),
         Some(_) => return Err(SettingsError::Value(setting.field, "one that a topic can have".to_owned())),
         None => defaults.values.remove(&change.field),
@@ -171,6 +179,7 @@ mod tests {
     fn a_wrong_change_names_its_cause() {
         for (changes, cause) in [
             (default("cleanup_policy", Some(1)), "can't be set"),
+            (default("keeps_unread", Some(1)), "changelog"),
             (default("flush", Some(77)), "not valid"),
             (default("min_in_sync", Some(17)), "min_in_sync"),
             (default("segment_bytes", Some(64 << 10)), "must not exceed segment_bytes"),

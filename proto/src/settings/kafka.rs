@@ -1,5 +1,7 @@
 //! Settings as Kafka clients write them.
 
+use std::collections::BTreeSet;
+
 use super::{ALL, Kind, TopicSetting, Zero};
 use crate::compaction::{MILLION, parse_ratio};
 use crate::ids::TopicName;
@@ -48,6 +50,8 @@ pub enum Values {
     Start,
     /// The name of a topic, or nothing.
     Topic,
+    /// A list of names of groups.
+    Groups,
 }
 
 /// The setting with this Kafka name.
@@ -144,6 +148,10 @@ impl Values {
             Self::Topic => {
                 as_given(value.is_empty() || (TopicName::new(value).is_ok() && !value.starts_with("__")))
             }
+            Self::Groups => {
+                let names = Vec::from_iter(items(value).collect::<BTreeSet<_>>());
+                names.iter().all(|name| crate::group::check_name(name).is_ok()).then(|| names.join(","))
+            }
             Self::Version => as_given(
                 (3..=16).contains(&value.len())
                     && value.bytes().all(|byte| b"0123456789.-IV".contains(&byte)),
@@ -166,6 +174,7 @@ impl Values {
             }
             Self::Start => "earliest, latest, or an age such as by_duration:PT1H".to_owned(),
             Self::Topic => "the name of a topic that does not begin with '__'".to_owned(),
+            Self::Groups => "names of groups, between commas".to_owned(),
             Self::Version => "a version such as 3.0".to_owned(),
         }
     }

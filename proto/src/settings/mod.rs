@@ -18,6 +18,7 @@ pub mod group;
 pub mod kafka;
 pub mod letters;
 pub mod minimum;
+pub mod named_groups;
 pub mod table;
 
 use std::ops::RangeInclusive;
@@ -240,7 +241,10 @@ mod tests {
     fn every_field_that_a_user_can_change_has_a_row() {
         for (message, others) in [
             ("TopicConfig", &["partitions", "replicas", "offsets_area_bytes", "kept_empty"][..]),
-            ("AlterTopicRequest", &["name", "expected", "kafka_settings", "deletes_evicted"]),
+            (
+                "AlterTopicRequest",
+                &["name", "expected", "kafka_settings", "deletes_evicted", "wait_for_groups"],
+            ),
         ] {
             let mut fields = fields_of(message);
             fields.retain(|field| ALL.iter().all(|setting| setting.field != field));

@@ -281,10 +281,14 @@ const AT_LIMIT: &[Choice] = &[
 const COMPRESSIONS: &[Choice] = &[
     choice("producer", TopicCompression::Producer as u64, "Keep batches as their producers send them"),
     choice("uncompressed", TopicCompression::Uncompressed as u64, "No compression"),
-    choice("gzip", TopicCompression::Gzip as u64, "Small, but slow"),
-    choice("snappy", TopicCompression::Snappy as u64, "Fast"),
-    choice("lz4", TopicCompression::Lz4 as u64, "Fast"),
-    choice("zstd", TopicCompression::Zstd as u64, "Small and quite fast"),
+    choice("gzip", TopicCompression::Gzip as u64, "Small, but slow. All common clients read it"),
+    choice("snappy", TopicCompression::Snappy as u64, "Fast. Some consumers need a further package"),
+    choice("lz4", TopicCompression::Lz4 as u64, "Fast. Some consumers need a further package"),
+    choice(
+        "zstd",
+        TopicCompression::Zstd as u64,
+        "Small and quite fast. Some consumers need a further package",
+    ),
 ];
 
 const PROTECTION: &[Choice] = &[

@@ -116,17 +116,6 @@ async fn an_old_offset_stays_but_counts_for_nothing_until_its_group_returns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_gets_the_partition_wakes_its_offset() {
-    let test = async {
-        let rig = Rig::start(None, &[("away", 8), ("recent", 6)]).await;
-        rig.until([&["away", "recent"], &["recent"], &["recent"]]).await;
-        rig.node().offsets().commits().assigned(PARTITION, "away", &[READ].into(), |_| true, NOW_MS);
-        rig.until([&["away", "recent"], &["away", "recent"], &["away"]]).await;
-    };
-    LocalSet::new().run_until(test).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_time_that_an_operator_has_set_deletes_the_offset() {
     let test = async {
         let rig = Rig::start(Some(7 * DAY), &[("away", 8), ("recent", 6)]).await;

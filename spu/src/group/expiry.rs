@@ -1,8 +1,9 @@
-//! Finds the offsets that are no longer needed. Pure. If an operator has set the retention time, the rules are those of Apache Kafka:
+//! Finds the offsets that are no longer needed. If an operator has set the retention time, the rules are those of Apache Kafka:
 //!
 //! | an offset | goes |
 //! |---|---|
 //! | of a deleted topic | at once |
+//! | of a topic that names the group | never |
 //! | of a group without members | after the retention time, from its commit or from the last member, whichever is later |
 //! | of a topic to which no member subscribes | after the retention time, from its commit |
 //!
@@ -15,10 +16,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use plimsoll_proto::action::Action;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::numbers::millis;
+use plimsoll_proto::v1::Actor;
 use plimsoll_storage::offsets::{GroupOffsets, OffsetValue, PendingOffsets};
+
+use super::named::ends_of;
+use crate::calls::Peers;
+use crate::runtime::NodeHandle;
 
 const DORMANT_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Number of checks within the retention time.
@@ -182,6 +190,32 @@ pub(super) fn is_dead(kept: &GroupOffsets, before_ms: u64) -> bool {
     let changed = kept.group.map(|group| group.changed_ms);
     let newest = committed.chain(changed).max().unwrap_or(0);
     !kept.group.is_some_and(|group| group.has_members) && newest < before_ms
+}
+
+/// Makes an event for each of these expired offsets that has held unread records.
+pub(super) async fn report_release(
+    node: &NodeHandle,
+    peers: &Peers,
+    group: &str,
+    offsets: BTreeMap<PartitionId, OffsetValue>,
+) {
+    // Controllers of version 0.3 refuse a kind that they do not know.
+    let is_known = node.metadata().feature_level.has(Feature::NamedGroups);
+    let action = if is_known { Action::OffsetsExpired } else { Action::OffsetsDeleted };
+    for (partition, OffsetValue { offset, .. }) in offsets {
+        let unread = ends_of(node, peers, partition).await.map(|ends| {
+            ends.records_end.unwrap_or(ends.high_watermark).saturating_sub(offset.get().max(ends.log_start))
+        });
+        let records = match unread {
+            Some(0) => continue,
+            Some(count) => format!("{count} unread records"),
+            None => "the records after it".to_owned(),
+        };
+        let mut event = action
+            .in_partition(partition, format!("offset {offset} has expired, and no longer holds {records}"));
+        group.clone_into(&mut event.group);
+        node.actions().note(&Actor::default(), event);
+    }
 }
 
 #[cfg(test)]

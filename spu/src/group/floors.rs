@@ -16,6 +16,8 @@ use plimsoll_proto::v1::group_client::GroupClient;
 use plimsoll_storage::offsets::Change;
 use tonic::transport::Channel;
 
+use super::aborted::AbortedSearch;
+use super::named::holds_records;
 use crate::calls::Peers;
 use crate::runtime::LedOffsets;
 use crate::runtime::{GroupFloors, NodeHandle};
@@ -44,8 +46,8 @@ enum Incomplete {
 struct Asked {
     /// Only active groups count in these.
     trimmed: Vec<TopicId>,
-    /// All groups count in these.
-    kept: Vec<TopicId>,
+    /// Silent groups count in these, too. Each has the groups that it names.
+    kept: BTreeMap<TopicId, String>,
 }
 
 /// Keeps the floors of this node up to date while it has topics that disk pressure may trim, or that keep unread records.
@@ -53,21 +55,27 @@ pub(super) async fn keep(host: Host, node: NodeHandle) {
     let mut stopping = node.stopping();
     let mut channels: BTreeMap<String, GroupClient<Channel>> = BTreeMap::new();
     let (mut answered, mut due) = (Asked::default(), host.clock.now());
+    let mut search = AbortedSearch::default();
+    let mut aborted = Vec::new();
     loop {
         tokio::select! {
             () = host.clock.sleep(LOOK_EVERY) => {}
             _ = stopping.wait_for(|stopping| *stopping) => return,
         }
         let topics = Asked { trimmed: node.offsets().trimmed_topics(), kept: node.offsets().kept_topics() };
-        let is_due = node.offsets().take_wish_for_floors() || host.clock.now() >= due;
+        let is_near_limit = node.offsets().take_wish_for_floors();
+        let is_due = is_near_limit || host.clock.now() >= due;
         let has_groups = node.metadata().topic_by_name(OFFSETS_TOPIC).is_some();
         if topics == Asked::default() || !has_groups || (topics == answered && !is_due) {
             continue;
         }
         node.offsets().expect_group_floors();
-        match ask_all(&host, &node, &topics, &mut channels).await {
+        match ask_all(&host, &node, &topics, std::mem::take(&mut aborted), &mut channels).await {
             Ok(floors) => {
-                node.offsets().set_group_floors(floors);
+                node.offsets().set_group_floors(floors.clone());
+                if is_near_limit {
+                    aborted = Box::pin(search.run(&node, &floors)).await;
+                }
                 (answered, due) = (topics, host.clock.now() + INTERVAL);
             }
             Err(why) => node.offsets().doubt_group_floors(why == Incomplete::CutOff),
@@ -91,13 +99,14 @@ pub(super) async fn store(
             lower.extend(offsets.iter().map(|(partition, value)| (*partition, value.offset)));
         }
     }
-    lower.retain(|(partition, _)| is_trimmed(&image, partition));
-    if let Some(group) = changes.first().filter(|_| !lower.is_empty()).map(Change::group) {
+    let group = changes.first().map_or("", Change::group).to_owned();
+    lower.retain(|(partition, _)| is_spared(&image, &group, partition));
+    if !lower.is_empty() {
         let kept = node
             .offsets()
-            .read_offsets(led, Some(group.to_owned()), timeout)
+            .read_offsets(led, Some(group.clone()), timeout)
             .await?
-            .remove(group)
+            .remove(&group)
             .unwrap_or_default();
         let is_old = |ms: u64| Duration::from_millis(node.noted_ms().saturating_sub(ms)) >= ACTIVE_WITHIN;
         lower.retain(|(partition, offset)| {
@@ -106,21 +115,23 @@ pub(super) async fn store(
     }
     let stored = node.offsets().store_offsets(led, changes, timeout).await;
     if !lower.is_empty() {
-        Box::pin(announce(node, &lower)).await;
+        Box::pin(announce(node, &group, &lower)).await;
     }
     stored
 }
 
-fn is_trimmed(image: &MetadataImage, partition: &PartitionId) -> bool {
+/// True if a full disk or a limit spares the records that the group needs.
+fn is_spared(image: &MetadataImage, group: &str, partition: &PartitionId) -> bool {
     let config = image.topics.get(&partition.topic_id).and_then(|topic| topic.config);
-    config.is_some_and(|config| config.keeps_unread || config.on_pressure() == v1::OnPressure::Trim)
+    holds_records(image, group, partition)
+        || config.is_some_and(|config| !config.keeps_unread && config.on_pressure() == v1::OnPressure::Trim)
 }
 
 /// Tells the replicas of floors that are stored. A node that does not answer learns them when it next asks, or
 /// finds itself cut off then.
-pub(super) async fn announce(node: &NodeHandle, floors: &[(PartitionId, Offset)]) {
+pub(super) async fn announce(node: &NodeHandle, group: &str, floors: &[(PartitionId, Offset)]) {
     let (image, mut by_node) = (node.metadata(), BTreeMap::<SpuId, Vec<v1::GroupFloor>>::new());
-    for (partition, offset) in floors.iter().filter(|(partition, _)| is_trimmed(&image, partition)) {
+    for (partition, offset) in floors.iter().filter(|(partition, _)| is_spared(&image, group, partition)) {
         let floor = v1::GroupFloor {
             topic_id: partition.topic_id.to_bytes(),
             partition: partition.index,
@@ -139,32 +150,40 @@ pub(super) async fn announce(node: &NodeHandle, floors: &[(PartitionId, Offset)]
     drop(node.clock().timeout(ANNOUNCE_MAX, futures::future::join_all(calls)).await);
 }
 
-/// The present floors of a topic. With `keeps_unread`, silent groups count, too. `None` unless every coordinator answers soon.
+/// The present floors of a topic. `None` unless every coordinator answers soon. With `keeps_unread`, silent groups count, too,
+/// and either no partition has a floor or all have: 0 where no group has committed.
 pub(crate) async fn floors_of(
     node: &NodeHandle,
     topic: TopicId,
     keeps_unread: bool,
 ) -> Option<BTreeMap<PartitionId, Offset>> {
-    if node.metadata().topic_by_name(OFFSETS_TOPIC).is_none() {
+    let image = node.metadata();
+    if image.topic_by_name(OFFSETS_TOPIC).is_none() {
         return Some(BTreeMap::new());
     }
+    let info = image.topics.get(&topic)?;
     let mut asked = Asked::default();
     if keeps_unread {
-        asked.kept.push(topic)
+        asked.kept.insert(topic, info.named_groups().to_owned());
     } else {
-        asked.trimmed.push(topic)
+        asked.trimmed.push(topic);
     }
-    let host = node.host();
     let mut channels = BTreeMap::new();
-    let answers =
-        host.clock.timeout(DRY_RUN_ASK_MAX, Box::pin(ask_all(host, node, &asked, &mut channels))).await;
-    Some(answers.ok()?.ok()?.floors)
+    let answers = Box::pin(ask_all(node.host(), node, &asked, Vec::new(), &mut channels));
+    let mut floors = node.clock().timeout(DRY_RUN_ASK_MAX, answers).await.ok()?.ok()?.floors;
+    if keeps_unread && !floors.is_empty() {
+        for info in &info.partitions {
+            floors.entry(PartitionId { topic_id: topic, index: info.index }).or_insert(Offset::ZERO);
+        }
+    }
+    Some(floors)
 }
 
 async fn ask_all(
     host: &Host,
     node: &NodeHandle,
     topics: &Asked,
+    aborted: Vec<v1::AbortedRange>,
     channels: &mut BTreeMap<String, GroupClient<Channel>>,
 ) -> Result<GroupFloors, Incomplete> {
     let image = node.metadata();
@@ -172,8 +191,8 @@ async fn ask_all(
     let mut missing: BTreeSet<u32> = offsets.partitions.iter().map(|info| info.index).collect();
     let leaders: BTreeSet<u32> = offsets.partitions.iter().map(|info| info.leader).collect();
     let mut floors = GroupFloors {
-        topics: topics.trimmed.iter().chain(&topics.kept).copied().collect(),
-        kept: topics.kept.iter().copied().collect(),
+        topics: topics.trimmed.iter().chain(topics.kept.keys()).copied().collect(),
+        kept: topics.kept.clone(),
         ..GroupFloors::default()
     };
     for leader in leaders {
@@ -188,7 +207,9 @@ async fn ask_all(
             cluster_id: node.cluster_id().to_bytes(),
             active_within_ms: millis(ACTIVE_WITHIN),
             topic_ids: topics.trimmed.iter().map(|id| id.to_bytes()).collect(),
-            kept_topic_ids: topics.kept.iter().map(|id| id.to_bytes()).collect(),
+            kept_topic_ids: topics.kept.keys().map(|id| id.to_bytes()).collect(),
+            named_groups: topics.kept.values().cloned().collect(),
+            aborted: aborted.clone(),
         };
         let answer = match host.clock.timeout(ASK_MAX, client.group_floors(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),
@@ -213,9 +234,11 @@ fn add_answer(all: &mut GroupFloors, answer: &v1::GroupFloorsResponse, image: &M
         let group = floor.group.and_then(|place| names.get(usize::try_from(place).ok()?));
         told.insert(partition, (Offset::new(floor.offset).ok()?, group));
     }
-    // The coordinator may not know new partitions yet. Its groups have read nothing there.
+    // The coordinator may not know new partitions yet. Named groups have read nothing there.
     let read_topics: BTreeSet<TopicId> = told.keys().map(|partition| partition.topic_id).collect();
-    for topic_id in read_topics.intersection(&all.kept).copied() {
+    for topic_id in
+        read_topics.into_iter().filter(|id| all.kept.get(id).is_some_and(|named| !named.is_empty()))
+    {
         for info in image.topics.get(&topic_id).into_iter().flat_map(|topic| &topic.partitions) {
             told.entry(PartitionId { topic_id, index: info.index }).or_insert((Offset::ZERO, None));
         }

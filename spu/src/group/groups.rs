@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::queue::{OffsetMetadata as _, first_partitions_key};
+use plimsoll_proto::settings::kafka::items;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetValue};
 use tokio::sync::{mpsc, oneshot};
@@ -19,9 +20,10 @@ use super::description::KafkaGroup;
 use super::expiry::Reading;
 use super::kafka_groups::KafkaMember;
 use super::kafka_requests::KafkaJob;
-use super::request;
 use super::share_group::ShareGroup;
-use super::thread::Job;
+use super::thread::{Job, partition_of};
+use super::{named, request};
+use crate::calls::Peers;
 use crate::runtime::{LedOffsets, NodeHandle};
 
 /// The stored leader epoch of an offset that a Kafka client has committed with the epoch 0. Otherwise 0 stands for none.
@@ -68,11 +70,13 @@ pub struct Groups {
     /// The thread ends with the service of the groups, however many others hold this.
     thread: mpsc::WeakSender<Job>,
     commits: CommitLine,
+    peers: Peers,
 }
 
 impl Groups {
     pub(super) fn new(node: NodeHandle, thread: &mpsc::Sender<Job>) -> Self {
-        Self { node, thread: thread.downgrade(), commits: CommitLine::default() }
+        let peers = Peers::new(node.host().clone(), node.clone());
+        Self { node, thread: thread.downgrade(), commits: CommitLine::default(), peers }
     }
 
     pub(super) async fn ask<T>(&self, job: Job, answer: oneshot::Receiver<T>) -> Result<T, ErrorDetail> {
@@ -207,8 +211,8 @@ impl Groups {
         Ok(super::floors::store(&self.node, led, changes, request::timeout(0)).await?)
     }
 
-    /// Deletes committed and pending offsets, except in topics that members of the group may read. Returns the partitions of these
-    /// topics.
+    /// Deletes committed and pending offsets, except in topics that members of the group may read, or that name it. Returns the
+    /// partitions of these topics.
     ///
     /// # Errors
     /// `UNKNOWN_GROUP`. After another [`ErrorDetail`], some of the offsets may be deleted.
@@ -226,11 +230,28 @@ impl Groups {
         let image = self.node.metadata();
         let (read, partitions): (Vec<PartitionId>, Vec<PartitionId>) =
             partitions.iter().partition(|partition| {
-                image.topics.get(&partition.topic_id).is_some_and(|topic| reading.may_include(&topic.name))
+                image
+                    .topics
+                    .get(&partition.topic_id)
+                    .is_some_and(|topic| reading.may_include(&topic.name) || topic.waits_for(group))
             });
         let pending = kept.unwrap_or_default().pending;
         self.node.offsets().delete_offsets(led, group, &partitions, &pending, request::timeout(0)).await?;
         Ok(read.into_iter().collect())
+    }
+
+    /// Deletes the offsets in a topic that no member reads.
+    pub(super) async fn forget_topic(&self, group: &str, topic_id: TopicId) -> Result<(), ErrorDetail> {
+        if let Some(topic) = self.node.metadata().topics.get(&topic_id) {
+            topic.allow_forgetting(group).map_err(|detail| *detail)?;
+        }
+        let mut partitions = all_keys(&self.kept(group).await?.1.unwrap_or_default());
+        partitions.retain(|partition| partition.topic_id == topic_id);
+        if self.forget(group, &partitions).await?.is_empty() {
+            return Ok(());
+        }
+        let why = format!("members of group {group} may read this topic; stop them first");
+        Err(ErrorDetail::not_written(Reason::GroupActive, why))
     }
 
     pub(super) async fn idle(&self, group: &str) -> Result<LedOffsets, ErrorDetail> {
@@ -320,8 +341,19 @@ impl Groups {
         let wanted = request::partitions(&asked.partitions)?;
         let is_wanted = |partition: &PartitionId| wanted.is_empty() || wanted.contains(partition);
         let kept = self.kept(&asked.group).await?.1.unwrap_or_default();
-        let offsets =
+        let mut offsets: Vec<_> =
             of_partitions(&kept).filter(|(partition, _)| is_wanted(partition)).map(on_wire).collect();
+        let mut unused = named::partitions_of(&self.node.metadata(), &asked.group);
+        unused.retain(|partition| is_wanted(partition) && !kept.offsets.contains_key(partition));
+        if !unused.is_empty() && !ShareGroup::new(self, &asked.group).exists().await? {
+            let starts = Box::pin(named::starts(&self.node, &self.peers, unused)).await;
+            // Without an offset, a consumer may begin at the end. Only tools ask for all partitions.
+            if starts.contains(&None) && !wanted.is_empty() {
+                let why = "the group begins at the start of a partition whose leader does not answer";
+                return Err(ErrorDetail::not_written(Reason::NoLeader, why));
+            }
+            offsets.extend(starts.into_iter().flatten());
+        }
         Ok((v1::FetchOffsetsResponse { offsets }, kept.pending.partitions().filter(is_wanted).collect()))
     }
 
@@ -343,19 +375,24 @@ impl Groups {
     /// [`ErrorDetail`].
     pub async fn list(&self) -> Result<v1::ListGroupsResponse, ErrorDetail> {
         let mut response = v1::ListGroupsResponse::default();
+        let image = self.node.metadata();
+        let named: BTreeSet<&str> =
+            image.topics.values().flat_map(|topic| items(topic.named_groups())).collect();
         for Coordinated { store, members, kept } in self.all().await? {
             response.partitions.push(store.index);
-            let names: BTreeSet<&String> = members.keys().chain(kept.keys()).collect();
+            let mut names: BTreeSet<&str> = members.keys().chain(kept.keys()).map(String::as_str).collect();
+            names
+                .extend(named.iter().filter(|name| partition_of(&image, name).is_ok_and(|own| own == store)));
             for name in names {
                 let kept = kept.get(name);
                 let offsets = kept.map_or(0, |kept| of_partitions(kept).count());
                 let members = members.get(name).copied().unwrap_or(0);
-                if members == 0 && !kept.is_some_and(GroupOffsets::has_offsets) {
+                if members == 0 && !kept.is_some_and(GroupOffsets::has_offsets) && !named.contains(name) {
                     continue;
                 }
                 let committed = kept.and_then(|kept| kept.offsets.values().map(|v| v.committed_ms).max());
                 response.groups.push(v1::GroupInfo {
-                    group: name.clone(),
+                    group: name.to_owned(),
                     members: saturate::<u32>(members),
                     offsets: saturate::<u32>(offsets),
                     committed_ms: committed.unwrap_or(0),
@@ -374,14 +411,12 @@ impl Groups {
     /// # Errors
     /// UNKNOWN_GROUP or another [`ErrorDetail`].
     pub async fn describe(&self, group: String) -> Result<v1::DescribeGroupResponse, ErrorDetail> {
-        let (led, kept) = self.kept(&group).await?;
+        let (_, kept) = self.kept(&group).await?;
         let (reply, answer) = oneshot::channel();
         let (_, described) = self.ask(Job::Describe { group: group.clone(), reply }, answer).await??;
         let kept = kept.unwrap_or_default();
-        // Health may name a group whose members left before their first commit. An operator must find it to delete it.
-        let is_counted =
-            || kept.group.is_some() && self.node.offsets().commits().has_uncommitted(led.partition, &group);
-        if described.is_none() && !kept.has_offsets() && !is_counted() {
+        let is_named = || self.node.metadata().topics.values().any(|topic| topic.waits_for(&group));
+        if described.is_none() && !kept.has_offsets() && !is_named() {
             return Err(unknown(&group));
         }
         let (group_epoch, members) = described.unwrap_or_default();
@@ -398,17 +433,21 @@ impl Groups {
     /// Deletes a group without members, and its offsets, also those in open transactions.
     ///
     /// # Errors
-    /// GROUP_ACTIVE, UNKNOWN_GROUP, or another [`ErrorDetail`].
+    /// GROUP_ACTIVE, UNKNOWN_GROUP, INVALID_ARGUMENT if a topic names it, or another [`ErrorDetail`].
     pub async fn delete(&self, group: String) -> Result<(), ErrorDetail> {
         let (led, kept) = self.kept(&group).await?;
         self.idle(&group).await?;
+        let image = self.node.metadata();
+        image
+            .topics
+            .values()
+            .try_for_each(|topic| topic.allow_forgetting(&group))
+            .map_err(|detail| *detail)?;
         let queue = ShareGroup::new(self, &group);
         let kept =
             kept.or(queue.exists().await?.then(GroupOffsets::default)).ok_or_else(|| unknown(&group))?;
-        let partitions: BTreeSet<PartitionId> =
-            kept.offsets.keys().copied().chain(kept.pending.partitions()).collect();
         let (store, timeout) = (self.node.offsets(), request::timeout(0));
-        store.delete_offsets(led, &group, &Vec::from_iter(partitions), &kept.pending, timeout).await?;
+        store.delete_offsets(led, &group, &all_keys(&kept), &kept.pending, timeout).await?;
         queue.forget().await?;
         store.store_offsets(led, vec![Change::Group { group, value: None }], timeout).await
     }
@@ -423,6 +462,11 @@ pub(super) struct Coordinated {
 
 fn unknown(group: &str) -> ErrorDetail {
     ErrorDetail::not_written(Reason::UnknownGroup, format!("group {group} does not exist"))
+}
+
+/// The keys of all committed and pending offsets.
+fn all_keys(kept: &GroupOffsets) -> Vec<PartitionId> {
+    Vec::from_iter(kept.offsets.keys().copied().chain(kept.pending.partitions()).collect::<BTreeSet<_>>())
 }
 
 /// The offsets of a group, without the keys that belong to no partition.

@@ -12,9 +12,9 @@
 //! only says that they *have* members. A new coordinator learns these from their heartbeats, and waits for them before it
 //! gives their partitions to others.
 
+mod aborted;
 mod added_partitions;
 mod assign;
-mod assigned;
 mod classic;
 mod commit_line;
 mod consumer;
@@ -35,6 +35,7 @@ mod kafka_tests;
 mod lag;
 mod membership;
 mod membership_log;
+mod named;
 mod participant;
 mod queue_upkeep;
 mod readers;

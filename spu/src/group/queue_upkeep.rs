@@ -104,6 +104,7 @@ async fn begin_added(
                 .await?;
             floors::announce(
                 node,
+                group,
                 &part.iter().map(|partition| (*partition, Offset::ZERO)).collect::<Vec<_>>(),
             )
             .await;

@@ -1,53 +1,84 @@
 //! The lowest offsets of all groups of a coordinator, in the topics that keep unread records. Pure.
 //!
-//! A group reads a topic if it has an offset there, or if one of its members has had a partition of it. It has then read
-//! nothing of the partitions in which it has not committed.
+//! A commit holds records in its own partition. In a topic that names its groups, only they count, and they hold all
+//! records of a partition in which they have not committed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
+use plimsoll_proto::queue::{OffsetMetadata as _, first_partitions_key};
+use plimsoll_proto::settings::kafka::items;
 use plimsoll_proto::v1;
-use plimsoll_storage::offsets::GroupOffsets;
+use plimsoll_storage::offsets::{GroupOffsets, OffsetValue};
 
 /// Longer names are cut, so that an answer stays small.
 const NAME_BYTES_MAX: usize = 255;
 
+/// A topic in question.
+#[derive(Debug)]
+pub(super) struct ReadTopic {
+    pub(super) partitions: u32,
+    /// The groups that it names, between commas.
+    pub(super) named: String,
+}
+
 /// The group that is furthest behind in each partition.
 #[derive(Debug)]
 pub(super) struct Readers {
-    /// The topics in question, each with its number of partitions.
-    topics: BTreeMap<TopicId, u32>,
+    topics: BTreeMap<TopicId, ReadTopic>,
     /// Each offset with the place of its group in `names`.
     lowest: BTreeMap<PartitionId, (Offset, usize)>,
     names: Vec<String>,
 }
 
 impl Readers {
-    pub(super) fn of(topics: BTreeMap<TopicId, u32>) -> Self {
+    pub(super) fn of(topics: BTreeMap<TopicId, ReadTopic>) -> Self {
         Self { topics, lowest: BTreeMap::new(), names: Vec::new() }
     }
 
-    /// Adds a group. `joined` names topics that its members read without a commit.
-    pub(super) fn add(&mut self, name: &str, stored: &GroupOffsets, joined: impl Iterator<Item = TopicId>) {
-        let pending: BTreeMap<PartitionId, Offset> =
-            stored.pending.latest().into_iter().map(|(partition, value)| (partition, value.offset)).collect();
-        let with_offsets = stored.offsets.keys().chain(pending.keys()).map(|partition| partition.topic_id);
-        let read: BTreeSet<TopicId> =
-            with_offsets.chain(joined).filter(|id| self.topics.contains_key(id)).collect();
-        if read.is_empty() {
-            return;
+    /// Adds the commits of one store in the topics without names.
+    pub(super) fn add_commits(&mut self, stored: &BTreeMap<String, GroupOffsets>) {
+        for (name, group) in stored {
+            let all = group.offsets.keys().copied().chain(group.pending.partitions());
+            let counts = |partition: &PartitionId| {
+                let topic = self.topics.get(&partition.topic_id);
+                topic.is_some_and(|topic| {
+                    topic.named.is_empty() && *partition != first_partitions_key(partition.topic_id)
+                })
+            };
+            self.add(name, group, all.filter(counts).collect());
         }
+    }
+
+    /// Adds the named groups that belong to one store.
+    pub(super) fn add_named(
+        &mut self,
+        stored: &BTreeMap<String, GroupOffsets>,
+        is_here: impl Fn(&str) -> bool,
+    ) {
+        let mut named = BTreeMap::<String, Vec<PartitionId>>::new();
+        for (&topic_id, topic) in &self.topics {
+            for name in items(&topic.named).filter(|name| is_here(name)) {
+                let all = (0..topic.partitions).map(|index| PartitionId { topic_id, index });
+                named.entry(name.to_owned()).or_default().extend(all);
+            }
+        }
+        for (name, partitions) in named {
+            self.add(&name, stored.get(&name).unwrap_or(&GroupOffsets::default()), partitions);
+        }
+    }
+
+    fn add(&mut self, name: &str, stored: &GroupOffsets, partitions: Vec<PartitionId>) {
         let place = self.names.len();
         let cut = name.char_indices().take_while(|(at, letter)| at + letter.len_utf8() <= NAME_BYTES_MAX);
         self.names.push(cut.map(|(_, letter)| letter).collect());
-        for topic_id in read {
-            for partition in (0..self.topics[&topic_id]).map(|index| PartitionId { topic_id, index }) {
-                let committed = stored.offsets.get(&partition).map_or(Offset::ZERO, |value| value.offset);
-                // The transaction of a pending offset may commit or abort.
-                let next = pending.get(&partition).map_or(committed, |offset| committed.min(*offset));
-                let lowest = self.lowest.entry(partition).or_insert((next, place));
-                *lowest = (next, place).min(*lowest);
-            }
+        let pending = stored.pending.latest();
+        for partition in partitions {
+            let committed = stored.offsets.get(&partition).map_or(Offset::ZERO, first_needed);
+            // The transaction of a pending offset may commit or abort.
+            let next = pending.get(&partition).map_or(committed, |value| committed.min(value.offset));
+            let lowest = self.lowest.entry(partition).or_insert((next, place));
+            *lowest = (next, place).min(*lowest);
         }
     }
 
@@ -68,10 +99,16 @@ impl Readers {
     }
 }
 
+/// A queue also needs the records whose dead letters it has postponed.
+fn first_needed(value: &OffsetValue) -> Offset {
+    let letter = value.queue_state().and_then(|state| Some(state.postponed().records().first()?.offset));
+    letter.and_then(|offset| Offset::new(offset).ok()).unwrap_or(value.offset)
+}
+
 #[cfg(test)]
 mod tests {
     use plimsoll_proto::ids::LeaderEpoch;
-    use plimsoll_storage::offsets::OffsetValue;
+    use plimsoll_proto::queue::{Mark, PostponedLetters, QueueState};
 
     use super::*;
 
@@ -90,9 +127,11 @@ mod tests {
         GroupOffsets { offsets: offsets.collect(), ..GroupOffsets::default() }
     }
 
-    fn floors(groups: &[(&str, GroupOffsets, Option<TopicId>)]) -> Vec<String> {
-        let mut readers = Readers::of([(TOPIC, 2)].into());
-        groups.iter().for_each(|(name, stored, joined)| readers.add(name, stored, joined.iter().copied()));
+    fn floors(named: &str, groups: &[(&str, GroupOffsets)]) -> Vec<String> {
+        let mut readers = Readers::of([(TOPIC, ReadTopic { partitions: 2, named: named.to_owned() })].into());
+        let stored = groups.iter().map(|(name, group)| ((*name).to_owned(), group.clone())).collect();
+        readers.add_named(&stored, |name| name != "elsewhere");
+        readers.add_commits(&stored);
         let mut answer = v1::GroupFloorsResponse::default();
         readers.add_to(&mut answer);
         answer
@@ -103,15 +142,29 @@ mod tests {
     }
 
     #[test]
-    fn a_group_has_read_nothing_of_a_partition_without_its_commit() {
-        let quick = || ("quick", stored(TOPIC, &[9, 9]), None);
-        let other = || ("other", stored(TopicId([2; 16]), &[1, 1]), None);
-        assert_eq!(floors(&[other()]), [""; 0]);
-        assert_eq!(
-            floors(&[quick(), other(), ("slow", stored(TOPIC, &[4, 12]), None)]),
-            ["slow 4", "quick 9"]
-        );
-        assert_eq!(floors(&[quick(), ("half", stored(TOPIC, &[12]), None)]), ["quick 9", "half 0"]);
-        assert_eq!(floors(&[quick(), ("new", GroupOffsets::default(), Some(TOPIC))]), ["new 0", "new 0"]);
+    fn only_a_commit_holds_records_unless_the_topic_names_its_groups() {
+        let quick = || ("quick", stored(TOPIC, &[9, 9]));
+        let half = || ("half", stored(TOPIC, &[4]));
+        let other = || ("other", stored(TopicId([2; 16]), &[1, 1]));
+        for (named, groups, expected) in [
+            ("", vec![other()], &[][..]),
+            ("", vec![half()], &["half 4"]),
+            ("", vec![quick(), half(), other(), ("new", GroupOffsets::default())], &["half 4", "quick 9"]),
+            ("elsewhere,quick", vec![quick(), half()], &["quick 9", "quick 9"]),
+            ("half,quick", vec![quick(), half()], &["half 4", "half 0"]),
+            ("new,quick", vec![quick()], &["new 0", "new 0"]),
+        ] {
+            assert_eq!(floors(named, &groups), expected, "{named}");
+        }
+    }
+
+    #[test]
+    fn a_queue_holds_the_record_of_a_postponed_letter() {
+        let mut letters = PostponedLetters::default();
+        letters.push(Mark::Rejected(1).dead(3, 5).expect("it is dead"));
+        let mut queue = stored(TOPIC, &[9]);
+        let state = QueueState::new(1).next(100, Vec::new(), letters);
+        queue.offsets.values_mut().for_each(|value| value.metadata = state.to_string());
+        assert_eq!(floors("", &[("jobs", queue)]), ["jobs 3"]);
     }
 }

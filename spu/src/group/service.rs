@@ -4,22 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use plimsoll_host::{Host, Permit, Task};
 use plimsoll_proto::access::{Resource, Scope};
 use plimsoll_proto::action::Action;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId, TopicName};
 use plimsoll_proto::v1::group_server::Group;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation};
-use plimsoll_storage::offsets::GroupOffsets;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
 use super::group::Heartbeat;
 use super::groups::{Coordinated, Groups, KAFKA_EPOCH_ZERO};
-use super::readers::Readers;
+use super::readers::{ReadTopic, Readers};
 use super::thread::{self, Job};
-use super::{floors, lag, queue_upkeep, request};
+use super::{aborted, floors, lag, queue_upkeep, request};
 use crate::runtime::NodeHandle;
 
 /// Serves `plimsoll.v1.Group`. While it lives, it coordinates groups: those whose partition of the offsets
@@ -81,13 +79,17 @@ impl GroupService {
             asked.topic_ids.iter().filter_map(|id| TopicId::from_slice(id).ok()).collect();
         let mut lowest: BTreeMap<PartitionId, Offset> = BTreeMap::new();
         let mut response = v1::GroupFloorsResponse::default();
-        let mut readers = self.readers_of(&asked.kept_topic_ids);
+        for range in &asked.aborted {
+            // The asker finds the range again if a commit stays there.
+            drop(Box::pin(aborted::skip(&self.groups, range)).await);
+        }
+        let mut readers = self.readers_of(&asked);
+        let image = self.node.metadata();
         for Coordinated { store, members, mut kept } in self.groups.all().await? {
             response.partitions.push(store.index);
+            readers.add_named(&kept, |name| thread::partition_of(&image, name).is_ok_and(|own| own == store));
             self.node.offsets().commits().leave_out_dormant(store, &mut kept);
-            if !asked.kept_topic_ids.is_empty() {
-                self.add_readers(&mut readers, store, &kept);
-            }
+            readers.add_commits(&kept);
             for (name, kept) in &kept {
                 let needed: Vec<_> = kept
                     .offsets
@@ -117,24 +119,15 @@ impl GroupService {
     }
 
     /// A topic that this node does not know yet counts with one partition. The asker fills in the others.
-    fn readers_of(&self, topic_ids: &[Bytes]) -> Readers {
+    fn readers_of(&self, asked: &v1::GroupFloorsRequest) -> Readers {
         let image = self.node.metadata();
         let count = |id: &TopicId| u32::try_from(image.topics.get(id)?.partitions.len()).ok();
-        let topics = topic_ids.iter().filter_map(|id| TopicId::from_slice(id).ok());
-        Readers::of(topics.map(|id| (id, count(&id).unwrap_or(1))).collect())
-    }
-
-    /// Adds the groups of one partition of the offsets topic.
-    fn add_readers(
-        &self,
-        readers: &mut Readers,
-        store: PartitionId,
-        stored: &BTreeMap<String, GroupOffsets>,
-    ) {
-        let joined = self.node.offsets().commits().readers_without_commit(store);
-        for (name, offsets) in stored {
-            readers.add(name, offsets, joined.get(name.as_str()).into_iter().flatten().copied());
-        }
+        let topic = |(place, id): (usize, &bytes::Bytes)| {
+            let id = TopicId::from_slice(id).ok()?;
+            let named = asked.named_groups.get(place).cloned().unwrap_or_default();
+            Some((id, ReadTopic { partitions: count(&id).unwrap_or(1), named }))
+        };
+        Readers::of(asked.kept_topic_ids.iter().enumerate().filter_map(topic).collect())
     }
 }
 
@@ -264,6 +257,22 @@ impl Group for GroupService {
         self.groups.delete(group.clone()).await?;
         self.node.actions().note(&permit.actor(), Action::GroupDeleted.in_group(&group, ""));
         Ok(Response::new(v1::DeleteGroupResponse {}))
+    }
+
+    async fn delete_offsets(
+        &self,
+        request: Request<v1::DeleteOffsetsRequest>,
+    ) -> Result<Response<v1::DeleteOffsetsResponse>, Status> {
+        let permit = Permit::of(&request)?;
+        let v1::DeleteOffsetsRequest { group, topic_id } = request.into_inner();
+        named(&permit, Operation::Delete, &group)?;
+        let id = TopicId::from_slice(&topic_id)
+            .map_err(|error| ErrorDetail::not_written(v1::Reason::InvalidArgument, error.to_string()))?;
+        self.node.check_topic(&permit, Operation::Consume, id)?;
+        self.groups.forget_topic(&group, id).await?;
+        let event = Action::OffsetsDeleted.in_group(&group, "all partitions");
+        self.node.actions().note(&permit.actor(), v1::ClusterEvent { topic_id, ..event });
+        Ok(Response::new(v1::DeleteOffsetsResponse {}))
     }
 
     async fn group_commits(

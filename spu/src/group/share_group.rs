@@ -163,7 +163,7 @@ impl<'a> ShareGroup<'a> {
         };
         node.offsets().store_if(led, vec![change], Some(condition), request::timeout(0)).await?;
         if takes_over {
-            Box::pin(floors::announce(node, &[(partition, commit.offset)])).await;
+            Box::pin(floors::announce(node, self.name, &[(partition, commit.offset)])).await;
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! The thread that owns all coordinators of this node. It has its own thread, on which nothing else runs.
 
-use std::cell::LazyCell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +17,14 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, GroupOffsets, GroupValue};
 use tokio::sync::{mpsc, oneshot};
 
-use super::assigned::assigned;
 use super::coordinator::{Command, CommitOrder, Coordinator};
 use super::description::KafkaGroup;
-use super::expiry::{Expiry, Reading, last_commit_ms};
+use super::expiry::{Expiry, Reading, last_commit_ms, report_release};
 use super::group::{Heartbeat, Ticket, Told};
 use super::kafka_requests::{KafkaJob, Waiting};
 use super::membership_log::Written;
+use super::named::{holds_records, is_named};
+use crate::calls::Peers;
 use crate::runtime::{LedOffsets, NodeHandle};
 
 /// Largest number of jobs that wait for the thread.
@@ -40,8 +40,6 @@ const RETRY: Duration = Duration::from_millis(100);
 const EXPIRED_AT_ONCE: usize = 32;
 /// Pause before the next check, if one could not finish.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
-/// Pause between two looks at the partitions of all members. A group without a commit counts from the first look.
-const ASSIGNMENTS_PAUSE: Duration = Duration::from_millis(500);
 
 type Reply<T> = oneshot::Sender<Result<T, ErrorDetail>>;
 
@@ -139,7 +137,6 @@ pub(super) struct GroupThread {
     next_ticket: Ticket,
     under_way: FuturesUnordered<BoxFuture<'static, Done>>,
     expiry: Expiry,
-    assignments_due: Duration,
 }
 
 /// Starts the thread. It ends when all senders are dropped, or when the node stops.
@@ -160,7 +157,6 @@ pub(super) fn start(
         next_ticket: 0,
         under_way: FuturesUnordered::new(),
         expiry: Expiry::new(offsets_retention, host.clock.now()),
-        assignments_due: Duration::ZERO,
     };
     host.tasks.spawn_thread("groups", move || Box::pin(thread.run(queue)));
     jobs
@@ -300,17 +296,25 @@ impl GroupThread {
         let Some(coordinator) = here.and_then(|here| here.coordinator.as_mut()) else { return };
         let mut kept: Kept = stored.iter().map(|(name, group)| (name.clone(), (**group).clone())).collect();
         coordinator.queues.follow(&kept);
-        let dead: BTreeSet<String> = coordinator.dead(&kept, before_ms).into_iter().collect();
+        let mut dead: BTreeSet<String> = coordinator.dead(&kept, before_ms).into_iter().collect();
         let image = self.node.metadata();
+        dead.retain(|group| !kept[group].offsets.keys().any(|partition| is_named(&image, group, partition)));
         for (group, seen) in kept.iter_mut().filter(|(group, _)| !dead.contains(*group)) {
             self.expiry.pick(seen, &coordinator.reading(group), &image, before_ms);
+            seen.offsets.retain(|partition, _| !is_named(&image, group, partition));
         }
         let commits = self.node.offsets().commits();
         let last_commits = kept.values().filter_map(|seen| last_commit_ms(seen, &image)).collect();
         let dormant_from_ms = self.expiry.dormant_from_ms(last_commits, commits.needs_room(led.partition));
         let mut dormant = BTreeMap::new();
         let mut deletions = Vec::new();
+        let peers = Peers::new(self.host.clone(), self.node.clone());
         for (group, mut seen) in kept {
+            let mut released = seen.offsets.clone();
+            released.retain(|partition, value| {
+                holds_records(&image, &group, partition)
+                    && !commits.is_dormant(led.partition, &group, partition, value)
+            });
             let (node, mut is_dead) = (self.node.clone(), dead.contains(&group));
             if last_commit_ms(&seen, &image) >= Some(dormant_from_ms) {
                 let old = if is_dead { stored[&group].clone() } else { Arc::new(seen.clone()) };
@@ -321,11 +325,13 @@ impl GroupThread {
             let expires = is_dead || !seen.offsets.is_empty();
             let pending = std::mem::take(&mut seen.pending);
             let orphans = self.expiry.orphans(&pending, &image, before_ms);
-            if expires || !orphans.is_empty() {
+            if expires || !orphans.is_empty() || !released.is_empty() {
+                let peers = peers.clone();
                 let deletion: BoxFuture<'static, _> = Box::pin(async move {
                     if expires {
                         node.offsets().expire_offsets(led, group.clone(), seen, is_dead, STORE_MAX).await?;
                     }
+                    report_release(&node, &peers, &group, released).await;
                     node.offsets().delete_offsets(led, &group, &orphans, &pending, STORE_MAX).await
                 });
                 deletions.push(deletion);
@@ -342,7 +348,7 @@ impl GroupThread {
         }
         let groups = results.iter().filter(|result| result.is_ok()).count();
         if groups > 0 {
-            tracing::info!(groups, "the node deleted offsets that have expired or belong to deleted topics");
+            tracing::info!(groups, "offsets have expired, or their topics are deleted");
         }
         if let Some(detail) = results.iter().find_map(|result| result.as_ref().err()) {
             tracing::debug!(why = detail.message, "the node could not delete all expired offsets");
@@ -350,30 +356,10 @@ impl GroupThread {
         }
     }
 
-    /// Tells the meter which partitions the groups have, if that is due.
-    fn report_assignments(&mut self, now: Duration, image: &MetadataImage) {
-        if now < self.assignments_due {
-            return;
-        }
-        self.assignments_due = now + ASSIGNMENTS_PAUSE;
-        let now_ms = self.node.noted_ms();
-        for (of, here) in &self.led {
-            let Some(coordinator) = &here.coordinator else { continue };
-            for (group, partitions) in assigned(coordinator, image) {
-                let reading = LazyCell::new(|| coordinator.reading(group));
-                let reads = |topic_id| {
-                    image.topics.get(&topic_id).is_some_and(|topic| reading.may_include(&topic.name))
-                };
-                self.node.offsets().commits().assigned(*of, group, &partitions, reads, now_ms);
-            }
-        }
-    }
-
     fn tick(&mut self) {
         let now = self.host.clock.now();
         let image = self.node.metadata();
         self.look_for_expired(now);
-        self.report_assignments(now, &image);
         let mut all = Vec::new();
         for here in self.led.values_mut() {
             if let Some(coordinator) = &mut here.coordinator {

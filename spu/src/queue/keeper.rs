@@ -194,10 +194,11 @@ impl Keeper {
                 None => self.node.clock().sleep(backoff.next_pause()).await,
             }
         }
-        if self.is_added().await? {
+        let image = self.node.metadata();
+        let topic = image.topics.get(&self.queue.partition.topic_id);
+        if self.is_added().await? || topic.is_some_and(|topic| topic.waits_for(&self.queue.group)) {
             return Ok(ends.log_start);
         }
-        let image = self.node.metadata();
         let reset = image.settings.for_group(&self.queue.group, SHARE_START);
         let Some(age_ms) = reset.and_then(start_age_ms) else {
             return Ok(if reset == Some("earliest") { ends.log_start } else { ends.high_watermark });

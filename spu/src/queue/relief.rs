@@ -29,7 +29,7 @@ const GIVE_UP_FOR_ROOM_AFTER: Duration = Duration::from_secs(20);
 /// The way in which the records of a topic depend on the start of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
-    /// The topic deletes records whether they are done or not.
+    /// The start does not matter for the records that the topic deletes.
     None,
     /// It makes room only before the start.
     Records,
@@ -99,11 +99,12 @@ async fn make_way(node: &NodeHandle, queue: &Queue, copies: &LetterCopies) -> Op
 fn hold_of(node: &NodeHandle, queue: &Queue) -> Hold {
     let config = node.metadata().topics.get(&queue.partition.topic_id).and_then(|topic| topic.config);
     let config = config.unwrap_or_default();
-    let is_trimmed = config.on_pressure() == OnPressure::Trim;
+    // A topic that keeps unread records also keeps those of postponed letters.
+    let is_trimmed = config.on_pressure() == OnPressure::Trim && !config.keeps_unread;
     let is_short = matches!(node.level_of(&queue.partition), Some(DiskLevel::Throttle | DiskLevel::ReadOnly));
     if is_trimmed && is_short {
         Hold::FullDisk
-    } else if is_trimmed || config.keeps_unread {
+    } else if is_trimmed {
         Hold::Records
     } else {
         Hold::None

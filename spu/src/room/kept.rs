@@ -8,6 +8,7 @@ const WARN_PERCENT: u128 = 50;
 /// It ends below this part. The gap keeps it from flapping.
 const CALM_PERCENT: u128 = 40;
 /// A topic counts as full for this long after a refusal. A slow group opens it with each commit, but only for a moment.
+/// That ends early when the warning ends.
 const FULL_FOR: Duration = Duration::from_secs(30);
 
 /// Unread records beside a limit.
@@ -91,7 +92,7 @@ impl KeptTopic {
     /// The fullest limit if people should hear of it, and whether the topic counts as full.
     pub(crate) fn concern(&self, now: Duration) -> Option<(Fill, bool)> {
         let has_refused = self.refused_at.is_some_and(|at| now < at + FULL_FOR);
-        let fill = self.fullest().filter(|_| self.is_warned || has_refused)?;
+        let fill = self.fullest().filter(|_| self.is_warned)?;
         Some((fill, fill.is_full() || has_refused))
     }
 
@@ -175,5 +176,7 @@ mod tests {
         assert_eq!(see(40, false, 32), Some(false));
         assert_eq!(see(39, false, 33), None);
         assert_eq!(see(100, false, 99), Some(true), "its producers have given up");
+        assert_eq!(see(100, true, 100), Some(true));
+        assert_eq!(see(0, false, 101), None, "the group has caught up");
     }
 }

@@ -64,7 +64,7 @@ fn compress(samples: &[Bytes]) -> v1::SampleCompressionResponse {
     for (header, batch) in samples.iter().flat_map(|batches| iter_batches(batches).map_while(Result::ok)) {
         let is_sampled = header.compression == SAMPLED && !header.control;
         let compressed =
-            is_sampled.then(|| recompressed(&batch, Compression::Zstd, usize::MAX).ok()).flatten();
+            is_sampled.then(|| recompressed(&batch, Compression::Gzip, usize::MAX).ok()).flatten();
         sizes.sampled_bytes += batch.len() as u64;
         sizes.compressed_bytes += compressed.map_or(batch.len(), |bytes| bytes.len()) as u64;
     }

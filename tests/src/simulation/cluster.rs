@@ -47,11 +47,11 @@ const AFTERMATH_LOG_LINES: u64 = 30;
 const LOG_LINES_PER_TOPIC: u64 = 7;
 /// Kafka clients add two topics, and the settings of two groups. The drain of a disk adds three topics and
 /// two events, and the lack of memory and the trials of the witness two of each. The topic that keeps unread records
-/// has an alert, which may come and go twice.
+/// is altered once more, and has an alert, which may come and go twice.
 const FEATURE_LOG_LINES: [(Feature, u64); 6] = [
     (Feature::Kafka, 2 * LOG_LINES_PER_TOPIC + 2),
     (Feature::Aging, LOG_LINES_PER_TOPIC),
-    (Feature::Kept, LOG_LINES_PER_TOPIC + 4),
+    (Feature::Kept, LOG_LINES_PER_TOPIC + 5),
     (Feature::DiskDrain, 3 * LOG_LINES_PER_TOPIC + 2),
     (Feature::Memory, 2 * LOG_LINES_PER_TOPIC + 2),
     (Feature::Witness, 2 * LOG_LINES_PER_TOPIC + 2),

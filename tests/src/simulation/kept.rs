@@ -1,18 +1,25 @@
 //! A protected and compressed topic whose size limit keeps unread records. Two groups read it, and one of them is slow.
 //!
-//! No replica may delete a record that a group has not got. After the faults, the topic must refuse its producers in the name
-//! of the slow group, stay within its limit, and go on when that group is deleted.
+//! Each run draws whether the topic names them, and which [other groups](Cast) it has. The faults restart nodes meanwhile.
+//!
+//! - No replica may delete a record that is held for a group.
+//! - The topic takes records whenever those groups have caught up, whatever the others do.
+//! - Records within the limit stay, also when the slow group has filled the topic and then catches up.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::{join_all, try_join_all};
 use plimsoll_client::{
-    AlterTopicRequest, Offset, OnFull, Producer, Record, SpuId, TopicCompression, TopicConfig, TrimTo,
+    AlterTopicRequest, Offset, OnFull, Producer, Record, SpuId, StartAt, TopicCompression, TopicConfig,
+    TrimTo,
 };
 use plimsoll_history::{Payload, Trouble, Victim};
+use plimsoll_host::Random;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::Reason;
 
 use super::copies::{self, retry};
@@ -27,6 +34,8 @@ const PARTITION_BYTES: u64 = 64 << 10;
 const OVERSHOOT_BYTES: u64 = 256 << 10;
 /// Random hexadecimal digits. Compression halves them.
 const VALUE_BYTES: u64 = 16_000;
+/// Most bytes that a record takes in a log.
+const RECORD_BYTES_MAX: u64 = VALUE_BYTES * 2 / 3;
 const PACE: Duration = Duration::from_millis(300);
 /// Longer than all faults.
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -37,10 +46,60 @@ const END_MAX: Duration = Duration::from_secs(60);
 /// The topic must refuse a producer before it has taken this many records that nobody reads.
 const UNREAD_RECORDS_MAX: u64 = 8 * PARTITION_BYTES / VALUE_BYTES;
 
+/// Longer than a share and the floors of the groups are remembered.
+const SETTLED_AFTER: Duration = Duration::from_secs(12);
+/// Separates these random numbers from those that the seed itself gives.
+const APART: u64 = 0x6b65_7074_2d63_6173;
+
 /// A group, and its longest pause between two members.
 type Reader = (&'static str, Duration);
 const QUICK: Reader = ("kept-quick", Duration::from_millis(200));
 const SLOW: Reader = ("kept-slow", Duration::from_secs(12));
+
+/// Each of these groups commits in one partition only.
+const DIVIDERS: [&str; PARTITIONS as usize] = ["kept-part-0", "kept-part-1"];
+
+/// The groups of one run.
+#[derive(Clone, Copy, Debug)]
+struct Cast {
+    holders: Holders,
+    /// The slow group gets its first member only after the faults. So its hold must outlast their restarts.
+    has_late_group: bool,
+    /// A member joins at the end of the log, stays, and never commits.
+    has_idle_group: bool,
+    /// New groups read for a moment, and go without a commit.
+    has_new_groups: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Holders {
+    /// The topic names the two groups, which begin without a commit. A dead group has committed the first offset.
+    Named,
+    /// The two groups hold by their commits.
+    Committed,
+    /// So do the [`DIVIDERS`].
+    Divided,
+}
+
+impl Cast {
+    fn drawn(observer: &Observer) -> Self {
+        let told = observer.told.borrow();
+        let random = Random::seeded(told.seed ^ APART);
+        let holders = match random.below(3) {
+            0 => Holders::Committed,
+            1 | 2 if told.plan.features.first_level() == FeatureLevel::NEWEST && random.below(3) > 0 => {
+                Holders::Named
+            }
+            _ => Holders::Divided,
+        };
+        Self {
+            holders,
+            has_late_group: random.below(3) == 0,
+            has_idle_group: random.below(2) == 0,
+            has_new_groups: random.below(2) == 0,
+        }
+    }
+}
 
 /// The records of the topic, by partition and offset.
 type Records = BTreeMap<(u32, Offset), Payload>;
@@ -55,48 +114,150 @@ pub(super) fn config(plain: &TopicConfig, seed: u64) -> TopicConfig {
         retention_topic_bytes: if limits_topic { PARTITION_BYTES * u64::from(PARTITIONS) } else { 0 },
         keeps_unread: true,
         compression: TopicCompression::Zstd.into(),
-        is_protected: true,
         ..*plain
     }
 }
 
 struct Kept<'a> {
     observer: &'a Observer,
+    cast: Cast,
     acknowledged: RefCell<Records>,
     delivered: RefCell<BTreeMap<&'static str, Records>>,
 }
 
 /// Writes and reads until the faults are over, then tries the limit and the protection, and deletes the topic.
 pub(super) async fn run(observer: &Observer) -> Result<(), Problem> {
-    let kept = Kept { observer, acknowledged: RefCell::default(), delivered: RefCell::default() };
+    let cast = Cast::drawn(observer);
+    observer.line(format!("{TOPIC} has {cast:?}"));
+    let kept = Kept { observer, cast, acknowledged: RefCell::default(), delivered: RefCell::default() };
     observer.told.borrow_mut().witness.lasting.insert(Trouble::SlowGroup);
-    kept.begin_groups().await?;
-    let written = async {
-        try_join_all((0..PARTITIONS).map(|index| kept.write(index))).await?;
-        observer
-            .wait_for(&format!("the groups have all records of {TOPIC}"), END_MAX, || kept.is_read())
-            .await
+    Box::pin(kept.begin_groups()).await?;
+    let bystanders = async {
+        let idle = cast.has_idle_group.then(|| kept.look(|_| "kept-idle".to_owned(), DEADLINE).boxed_local());
+        let new = cast
+            .has_new_groups
+            .then(|| kept.look(|count| format!("kept-new-{count}"), SESSION).boxed_local());
+        join_all(idle.into_iter().chain(new)).await;
+        std::future::pending().await
     };
     tokio::select! {
         biased;
-        result = Box::pin(written) => result?,
-        _ = Box::pin(join_all([QUICK, SLOW].map(|reader| kept.read(reader)))) => {}
-        Err(problem) = try_join_all((1..=3).map(|spu| kept.watch(SpuId(spu)))) => return Err(problem),
+        result = Box::pin(kept.write_and_read()) => result?,
+        () = Box::pin(bystanders) => {}
     }
-    observer.line(format!("both groups got all {} records of {TOPIC}", kept.acknowledged.borrow().len()));
-    Box::pin(kept.try_limit()).await?;
     Box::pin(kept.try_protection()).await?;
     observer.told.borrow_mut().witness.lasting.remove(&Trouble::SlowGroup);
     Ok(())
 }
 
 impl Kept<'_> {
-    /// A group counts from its first commit.
+    async fn write_and_read(&self) -> Result<(), Problem> {
+        let written = async {
+            try_join_all((0..PARTITIONS).map(|index| self.write(index))).await?;
+            let what = format!("the groups have all records of {TOPIC}");
+            self.observer.wait_for(&what, END_MAX, || self.is_read()).await
+        };
+        let read = async {
+            let dividers = self.dividers().map(|(index, group)| self.read_part(index, group));
+            futures::join!(join_all([QUICK, SLOW].map(|reader| self.read(reader))), join_all(dividers));
+        };
+        tokio::select! {
+            biased;
+            result = Box::pin(written) => result?,
+            () = Box::pin(read) => {}
+            Err(problem) = try_join_all((1..=3).map(|spu| self.watch(SpuId(spu)))) => return Err(problem),
+        }
+        self.observer
+            .line(format!("the groups got all {} records of {TOPIC}", self.acknowledged.borrow().len()));
+        for (_, group) in self.dividers() {
+            self.delete_group(group).await?;
+        }
+        Box::pin(self.try_limit()).await
+    }
+
+    fn dividers(&self) -> impl Iterator<Item = (u32, &'static str)> {
+        let is_divided = self.cast.holders == Holders::Divided;
+        (0..).zip(DIVIDERS).filter(move |_| is_divided)
+    }
+
+    /// A group counts from its first commit, or when the topic names it.
     async fn begin_groups(&self) -> Result<(), Problem> {
-        for (group, _) in [QUICK, SLOW] {
+        let is_named = self.cast.holders == Holders::Named;
+        let request = AlterTopicRequest {
+            name: TOPIC.to_owned(),
+            is_protected: Some(true),
+            wait_for_groups: is_named.then(|| format!("{},{}", QUICK.0, SLOW.0)),
+            ..Default::default()
+        };
+        let admin = self.observer.client.admin();
+        retry(self.observer, "protect the topic", async || Ok(admin.alter_topic(request.clone()).await?))
+            .await?;
+        for group in if is_named { &["kept-dead"][..] } else { &[QUICK.0, SLOW.0] } {
             self.set_offsets(group, async |_| Ok(Offset::ZERO)).await?;
         }
+        for (index, group) in self.dividers() {
+            retry(self.observer, "begin a group", async || {
+                self.commit_part(index, group, Offset::ZERO).await
+            })
+            .await?;
+        }
         Ok(())
+    }
+
+    async fn commit_part(&self, index: u32, group: &str, offset: Offset) -> Result<(), Problem> {
+        let (partition, _) = self.observer.partition_of(TOPIC, index)?;
+        Ok(self.observer.client.group(group).reset([(partition, offset)].into()).await?)
+    }
+
+    async fn delete_group(&self, group: &str) -> Result<(), Problem> {
+        retry(self.observer, &format!("delete {group}"), async || {
+            match self.observer.client.group(group).delete().await {
+                Err(error) if error.reason() != Some(Reason::UnknownGroup) => Err(error.into()),
+                Ok(()) | Err(_) => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Reads one partition for a group that has no members. Never returns.
+    async fn read_part(&self, index: u32, group: &'static str) {
+        let Observer { client, host, .. } = self.observer;
+        let mut next = Offset::ZERO;
+        loop {
+            let read = async {
+                let reader = client.consumer(TOPIC).partitions([index]).start(StartAt::Offset(next));
+                let mut reader = reader.until_end().build().await?;
+                while let Some(record) = reader.next().await {
+                    let record = record?;
+                    let payload = Payload::of(None, record.value.as_deref());
+                    self.delivered
+                        .borrow_mut()
+                        .entry(group)
+                        .or_default()
+                        .insert((index, record.offset), payload);
+                    next = Offset::new(record.offset.get() + 1)?;
+                }
+                self.commit_part(index, group, next).await
+            };
+            // The next round goes on after any error.
+            drop(host.clock.timeout(2 * SESSION, Box::pin(read)).await);
+            host.clock.sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Runs one member after the other, each for `stay`. None commits. Never returns.
+    async fn look(&self, group: impl Fn(u32) -> String, stay: Duration) {
+        let Observer { client, host, .. } = self.observer;
+        for count in 0.. {
+            let member = client.group(group(count)).topics([TOPIC]).start(StartAt::Latest);
+            let looking = async {
+                if let Ok(mut member) = member.auto_commit(None).session_timeout(SESSION).build().await {
+                    while let Some(Ok(_)) = member.next().await {}
+                }
+            };
+            drop(host.clock.timeout(stay, Box::pin(looking)).await);
+            host.clock.sleep(SESSION + host.random.jitter(SLOW.1)).await;
+        }
     }
 
     async fn set_offsets(
@@ -140,6 +301,9 @@ impl Kept<'_> {
     /// Runs one member after the other. Never returns.
     async fn read(&self, (group, pause_max): Reader) {
         let Observer { host, told, .. } = self.observer;
+        while self.cast.has_late_group && group == SLOW.0 && told.borrow().phase < Phase::Drain {
+            host.clock.sleep(LOOK_EVERY).await;
+        }
         loop {
             if let Err(error) = Box::pin(self.read_a_while(group)).await {
                 self.observer.line(format!("a member of {group} ends: {error}"));
@@ -152,7 +316,8 @@ impl Kept<'_> {
     async fn read_a_while(&self, group: &'static str) -> Result<(), Problem> {
         let Observer { client, host, .. } = self.observer;
         let member = client.group(group).topics([TOPIC]).auto_commit(None).session_timeout(SESSION);
-        let mut member = member.build().await?;
+        // Each group has an offset everywhere, so it must never begin there.
+        let mut member = member.start(StartAt::Latest).build().await?;
         for _ in 0..3 {
             let until = host.clock.now() + LOOK_EVERY;
             while let Ok(next) =
@@ -171,13 +336,14 @@ impl Kept<'_> {
     /// The acknowledged records that a group has not got.
     fn unread(&self) -> BTreeSet<(u32, Offset)> {
         let delivered = self.delivered.borrow();
-        let has = |(group, _): Reader, place, payload| {
+        let has = |group: &str, place, payload| {
             delivered.get(group).and_then(|got| got.get(place)) == Some(payload)
         };
         let acknowledged = self.acknowledged.borrow();
-        let unread = acknowledged
-            .iter()
-            .filter(|(place, payload)| !has(QUICK, *place, *payload) || !has(SLOW, *place, *payload));
+        let unread = acknowledged.iter().filter(|(place, payload)| {
+            let divider = self.dividers().filter(|(index, _)| *index == place.0).map(|(_, group)| group);
+            divider.chain([QUICK.0, SLOW.0]).any(|group| !has(group, *place, *payload))
+        });
         unread.map(|(place, _)| *place).collect()
     }
 
@@ -185,10 +351,11 @@ impl Kept<'_> {
         self.unread().is_empty()
     }
 
-    /// Fails when a replica has deleted an unread record, or stores records uncompressed.
+    /// Fails when a replica has deleted an unread record or one within its limit, or stores records uncompressed.
     async fn watch(&self, spu: SpuId) -> Result<(), Problem> {
         let Observer { client, host, .. } = self.observer;
         loop {
+            let mut starts = BTreeMap::new();
             for index in 0..PARTITIONS {
                 let (partition, _) = self.observer.partition_of(TOPIC, index)?;
                 let Ok(Ok(ends)) = host.clock.timeout(LOOK_EVERY, client.node(spu).offsets(partition)).await
@@ -196,9 +363,10 @@ impl Kept<'_> {
                     continue;
                 };
                 // Later the size also counts records before the start that share a segment with newer ones.
-                if ends.log_start == 0 && ends.bytes > ends.log_end * VALUE_BYTES * 2 / 3 {
+                if ends.log_start == 0 && ends.bytes > ends.log_end * RECORD_BYTES_MAX {
                     return Err(format!("{TOPIC}/{index} on s{spu} is not compressed: {ends:?}").into());
                 }
+                starts.insert(index, ends.log_start);
                 let deleted = (index, Offset::ZERO)..(index, Offset::new(ends.log_start)?);
                 if let Some((_, offset)) = self.unread().range(deleted).next() {
                     return Err(
@@ -206,8 +374,39 @@ impl Kept<'_> {
                     );
                 }
             }
+            if self.lacks_record_within_limit(&starts) {
+                return Err(format!("{TOPIC} on s{spu} starts at {starts:?}, within its limit").into());
+            }
             host.clock.sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// True if logs with these starts have deleted a record that certainly fits into the limit, with all newer ones.
+    fn lacks_record_within_limit(&self, starts: &BTreeMap<u32, u64>) -> bool {
+        let config = config(&TopicConfig::default(), self.observer.told.borrow().seed);
+        let acknowledged = self.acknowledged.borrow();
+        let bytes_max = |(index, start): (&u32, &u64)| {
+            let last = acknowledged.range((*index, Offset::ZERO)..=(*index, Offset::MAX)).next_back();
+            let end = last.map_or(0, |((_, offset), _)| offset.get() + 1);
+            // The deleted record counts, too, and one more may be on its way.
+            (end + 2).saturating_sub(*start) * RECORD_BYTES_MAX
+        };
+        let in_partition = starts.iter().any(|log| *log.1 > 0 && bytes_max(log) < config.retention_bytes);
+        let in_topic = (0..PARTITIONS).all(|index| starts.contains_key(&index))
+            && starts.values().any(|start| *start > 0)
+            && starts.iter().map(bytes_max).sum::<u64>() < config.retention_topic_bytes;
+        in_partition || in_topic
+    }
+
+    /// The size that the limit counts, from the largest replica of each partition, and that limit.
+    async fn limited_bytes(&self) -> Result<(u64, u64), Problem> {
+        let config = config(&TopicConfig::default(), self.observer.told.borrow().seed);
+        let mut bytes = 0;
+        for index in 0..if config.retention_bytes > 0 { 1 } else { PARTITIONS } {
+            let copies = copies::read_all(self.observer, TOPIC, index).await?;
+            bytes += copies.iter().map(|copy| copy.ends.bytes).max().unwrap_or(0);
+        }
+        Ok((bytes, config.retention_bytes.max(config.retention_topic_bytes)))
     }
 
     /// The slow group stands still, and the quick one stays at the end.
@@ -243,12 +442,22 @@ impl Kept<'_> {
         }
         witness::await_named(self.observer, async || vec![Victim::Partition(TOPIC.to_owned(), 0)]).await?;
         retry(self.observer, "see the limit hold", async || self.check_replicas(unread_from).await).await?;
-        retry(self.observer, "delete the slow group", async || match client.group(SLOW.0).delete().await {
-            Err(error) if error.reason() != Some(Reason::UnknownGroup) => Err(error.into()),
-            Ok(()) | Err(_) => Ok(()),
-        })
-        .await?;
+        let (before, limit) = self.limited_bytes().await?;
         self.set_offsets(QUICK.0, &end_of).await?;
+        if self.cast.holders == Holders::Committed {
+            self.delete_group(SLOW.0).await?;
+        } else {
+            self.set_offsets(SLOW.0, &end_of).await?;
+        }
+        self.observer.host.clock.sleep(SETTLED_AFTER).await;
+        let (after, _) = self.limited_bytes().await?;
+        // A disk that is short of room also deletes the batch that lies partly beyond the limit.
+        if after + u64::from(PARTITIONS) * RECORD_BYTES_MAX < before.min(limit) {
+            return Err(format!(
+                "{TOPIC} had {before} bytes; with its groups at the end, it keeps {after} of {limit}"
+            )
+            .into());
+        }
         let patient = client.producer(TOPIC).deadline(END_MAX).build().await?;
         patient.send(Record::new(self.value()).partition(0)).await?.await?;
         Ok(())
@@ -306,6 +515,6 @@ impl Kept<'_> {
         })
         .await?;
         admin.delete_topic(TOPIC).await?;
-        Ok(self.observer.client.group(QUICK.0).delete().await?)
+        self.delete_group(QUICK.0).await
     }
 }

@@ -185,6 +185,9 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Group/DeleteGroup", "delete-group admin server", |_| {
         v1::DeleteGroupRequest { group: "g-absent".to_owned() }.encode_to_vec()
     }),
+    call("plimsoll.v1.Group/DeleteOffsets", "delete-group admin server", |_| {
+        v1::DeleteOffsetsRequest { group: "g-absent".to_owned(), ..Default::default() }.encode_to_vec()
+    }),
     call("plimsoll.v1.Group/GroupCommits", SERVERS, nothing),
     call("plimsoll.v1.Group/GroupFloors", SERVERS, nothing),
     call("plimsoll.v1.Group/LowerFloors", SERVERS, nothing),

@@ -36,7 +36,7 @@ pub(crate) enum GroupCommand {
     Describe(DescribeArgs),
     /// Sets the offsets at which a group without members continues
     Reset(ResetArgs),
-    /// Deletes a group without members, and its offsets
+    /// Deletes a group without members, or the offsets of any group in a topic that it no longer reads
     Delete(DeleteArgs),
     /// Changes settings of a group, such as share.auto.offset.reset=earliest
     Set(SetArgs),
@@ -57,6 +57,9 @@ pub(crate) struct DescribeArgs {
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
     group: String,
+    /// Deletes only the offsets in this topic; members that read other topics may go on
+    #[arg(long)]
+    topic: Option<String>,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -206,7 +209,7 @@ async fn set(args: SetArgs, host: &Host) -> Outcome {
 
 async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
-    let told = groups::delete(&client, &args.group, args.change.dry_run).await?;
+    let told = groups::delete(&client, host, &args.group, args.topic.as_deref(), args.change.dry_run).await?;
     Change::new(args.change, told.would, told.done).print(args.change)
 }
 

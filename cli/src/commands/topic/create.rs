@@ -8,10 +8,11 @@ use plimsoll_controller::cluster::{ConfigError, with_defaults};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::copies::DEFAULT_MAX;
+use plimsoll_proto::settings::kafka::items;
 use plimsoll_proto::settings::new_config;
 use plimsoll_proto::topic::BATCH_BYTES_DEFAULT;
 
-use super::settings::SettingArgs;
+use super::settings::{GroupsArg, SettingArgs};
 use super::{Many, One, Topic, after, copies};
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
@@ -38,6 +39,8 @@ pub(crate) struct CreateArgs {
     #[command(flatten)]
     settings: SettingArgs<true>,
     #[command(flatten)]
+    groups: GroupsArg,
+    #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
@@ -46,6 +49,7 @@ pub(crate) struct CreateArgs {
 pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let config = config(&args)?;
     let client = args.connect.connect(host).await?;
+    client.admin().allow_groups(args.groups.names())?;
     let new = new_names(&client, &args).await?;
     if new.is_empty() && args.change.dry_run {
         return Change::new(args.change, format!("create {}", nothing(&args.names)), "").print(args.change);
@@ -110,7 +114,8 @@ async fn create_one(
     config: TopicConfig,
     args: &CreateArgs,
 ) -> Result<bool, AdminError> {
-    match client.admin().create_topic(name, config).await {
+    let groups = Vec::from_iter(items(args.groups.names()));
+    match client.admin().create_topic_for_groups(name, config, &groups).await {
         Ok(_) => Ok(true),
         Err(error) if args.if_not_exists && error.reason() == Some(Reason::TopicExists) => Ok(false),
         Err(error) => Err(error),
@@ -149,7 +154,8 @@ fn undo(created: &[String], config: &TopicConfig) -> Option<Typed> {
 /// # Errors
 /// Flags that contradict each other. They are found without asking the controllers.
 fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
-    let mut config = new_config(args.partitions, args.replicas.unwrap_or(0), &args.settings.0);
+    let mut config =
+        new_config(args.partitions, args.replicas.unwrap_or(0), &args.groups.with(&args.settings.0)?);
     if config.flush_interval_ms > 0 && config.flush() != FlushPolicy::Interval {
         say("plimsoll: --flush-interval has no effect without --flush interval");
         config.flush_interval_ms = 0;

@@ -10,11 +10,12 @@ pub(crate) mod settings;
 mod trim;
 
 use clap::{Args, Subcommand};
-use plimsoll_advice::settings::{SettingFields, exact};
+use plimsoll_advice::settings::{self as values, SettingFields, exact};
 use plimsoll_client::{Client, PartitionId, SpuId, TopicConfig, TopicId, TopicInfo};
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_proto::compaction::is_cleaned;
+use plimsoll_proto::settings::kafka::items;
 use plimsoll_proto::settings::table::FLUSH;
 use serde::Serialize;
 
@@ -88,6 +89,8 @@ pub(crate) struct Topic {
     replicas: u32,
     #[serde(flatten)]
     settings: SettingFields,
+    /// The only groups that hold records. Empty if the topic names none.
+    wait_for_groups: Vec<String>,
     /// False for the policy `delete`, and for a topic of an early version until its policy is set again.
     is_cleaned: bool,
     partitions: Vec<Partition>,
@@ -223,6 +226,7 @@ impl From<TopicInfo> for Topic {
     fn from(info: TopicInfo) -> Self {
         let config = info.config.unwrap_or_default();
         let id = crate::words::hex(&info.topic_id);
+        let wait_for_groups = items(info.named_groups()).map(str::to_owned).collect();
         let partitions = info.partitions.into_iter().map(|partition| Partition {
             index: partition.index,
             leader: (partition.leader > 0).then_some(partition.leader),
@@ -249,6 +253,7 @@ impl From<TopicInfo> for Topic {
             id,
             replicas: config.replicas,
             settings: SettingFields(config),
+            wait_for_groups,
             is_cleaned: is_cleaned(&config),
             partitions: partitions.collect(),
             missing: String::new(),
@@ -299,18 +304,6 @@ fn kept(config: &TopicConfig) -> String {
     if limits.is_empty() { "forever".to_owned() } else { limits.join(" or ") }
 }
 
-/// Describes the rules for timestamps. Empty for the default.
-fn timestamp_rules(config: &TopicConfig) -> String {
-    if config.log_append_time {
-        return "; records get the time of their append".to_owned();
-    }
-    [(config.timestamp_before_ms_max, "before"), (config.timestamp_after_ms_max, "after")]
-        .into_iter()
-        .filter(|(ms, _)| *ms > 0)
-        .map(|(ms, side)| format!("; timestamps at most {} {side} the leader's clock", span(ms)))
-        .collect()
-}
-
 fn span(ms: u64) -> Span {
     Span(std::time::Duration::from_millis(ms))
 }
@@ -356,17 +349,17 @@ fn describe_table(topic: &Topic) -> String {
     let cleanings: String = topic.partitions.iter().filter_map(cleaning).collect();
     let header =
         ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "from", "to", "on disks"];
+    let settings = values::all(config, &topic.wait_for_groups.join(","));
+    let settings: Vec<_> = settings.into_iter().map(|(flag, value)| vec![flag.to_owned(), value]).collect();
     format!(
-        "topic {} ({})\n{} replicas, {} must be in sync; kept {}; flush {}; on pressure {}{}\n{}{sizes}\n{}",
+        "topic {} ({})\n{} replicas, {} must be in sync; kept {}\n{}{sizes}\n{}\n{}",
         topic.name,
         topic.id,
         topic.replicas,
         config.min_in_sync,
         kept(config),
-        exact(FLUSH, FLUSH.value(config)),
-        pressure_name(config.on_pressure()),
-        timestamp_rules(config),
-        cleanup::line(&topic.name, config) + &remote::line(config, &uploaded),
+        cleanup::line(&topic.name, config) + &remote::line(&uploaded),
+        table(&["setting", "value"], &settings),
         table(&header, &rows) + &waits + &cleanings + &topic.missing
     )
 }

@@ -1,9 +1,7 @@
 //! The remote storage of a topic, in documents and in words.
 
-use std::time::Duration;
-
-use plimsoll_client::{RemoteSize, TopicConfig};
-use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_client::RemoteSize;
+use plimsoll_host::config::ByteSize;
 use serde::Serialize;
 
 use crate::uploads;
@@ -32,22 +30,10 @@ impl From<RemoteSize> for RemotePart {
     }
 }
 
-/// The settings and the sum of the partitions as a line for people. Empty without remote storage.
-pub(super) fn line(config: &TopicConfig, parts: &[RemotePart]) -> String {
-    if !config.remote_storage {
-        return String::new();
-    }
-    let mut line = "remote storage: on the disks while there is room".to_owned();
-    if config.local_retention_ms > 0 {
-        line += &format!(", at most {}", Span(Duration::from_millis(config.local_retention_ms)));
-    }
-    if config.local_retention_bytes > 0 {
-        line += &format!(", at most {} a partition", ByteSize(config.local_retention_bytes));
-    }
-    if let Some(behind_ms) = parts.iter().map(|part| part.upload_behind_ms).max() {
-        let sum = |of: fn(&RemotePart) -> u64| parts.iter().map(of).sum();
-        let behind = uploads::behind(sum(|part| part.upload_behind_bytes), behind_ms);
-        line += &format!("; {} in the object store; {behind}", ByteSize(sum(|part| part.remote_bytes)));
-    }
-    line + "\n"
+/// The sum of the partitions as a line for people. Empty without remote storage.
+pub(super) fn line(parts: &[RemotePart]) -> String {
+    let Some(behind_ms) = parts.iter().map(|part| part.upload_behind_ms).max() else { return String::new() };
+    let sum = |of: fn(&RemotePart) -> u64| parts.iter().map(of).sum();
+    let behind = uploads::behind(sum(|part| part.upload_behind_bytes), behind_ms);
+    format!("remote storage: {} in the object store; {behind}\n", ByteSize(sum(|part| part.remote_bytes)))
 }

@@ -4,11 +4,45 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _, 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use plimsoll_advice::{given, settings};
 use plimsoll_client::AlterTopicRequest;
-use plimsoll_proto::settings::{Choice, Kind, TopicSetting, Zero};
+use plimsoll_proto::settings::{Choice, Kind, TopicSetting, Zero, named_groups};
+
+use crate::exit::{Code, Failure};
 
 /// The settings that are given as flags. `IS_NEW` is true for a topic that is created.
 #[derive(Debug, Default)]
 pub(crate) struct SettingArgs<const IS_NEW: bool>(pub(crate) AlterTopicRequest);
+
+/// `--wait-for-groups`. It is no row of the table, and has no default in the cluster.
+#[derive(Debug, Default, Args)]
+pub(crate) struct GroupsArg {
+    /// Keeps unread records for these groups only, even before their first run; turns --at-limit keep-unread on ['' for none]
+    #[arg(long, value_name = "GROUP,...", value_parser = groups)]
+    wait_for_groups: Option<String>,
+}
+
+fn groups(text: &str) -> Result<String, String> {
+    let values = named_groups::SETTING.values;
+    values.normal(text).ok_or_else(|| format!("give {}", values.in_words()))
+}
+
+impl GroupsArg {
+    pub(crate) fn names(&self) -> &str {
+        self.wait_for_groups.as_deref().unwrap_or_default()
+    }
+
+    /// Adds the groups to the other settings.
+    pub(crate) fn with(&self, settings: &AlterTopicRequest) -> Result<AlterTopicRequest, Failure> {
+        let mut request =
+            AlterTopicRequest { wait_for_groups: self.wait_for_groups.clone(), ..settings.clone() };
+        if !self.names().is_empty() && !*request.keeps_unread.get_or_insert(true) {
+            return Err(Failure::new(
+                Code::Usage,
+                "--wait-for-groups does not go together with --at-limit delete",
+            ));
+        }
+        Ok(request)
+    }
+}
 
 /// Parses the value of a setting's flag.
 pub(crate) fn parser(setting: &'static TopicSetting) -> ValueParser {

@@ -157,8 +157,6 @@ fn the_volumes_of_a_group_are_one_member_and_its_lag_stands_beneath_its_loss() {
     assert_eq!(findings[0].summary, "billing: 80 records of orders were deleted before it read them");
     assert_eq!(findings[0].next, "plimsoll group describe billing");
     assert_eq!(findings[1].summary, "billing: 15 min 0 s behind in orders, 0 records unread");
-    world.status.spus.iter_mut().for_each(|spu| spu.volumes[0].groups[0].is_uncommitted = true);
-    assert_eq!(shown(&world), [["UNREAD_RECORDS_AT_RISK", "GROUP_LAG"]], "it may have read them all");
     world.topics.clear();
     assert_eq!(world.findings(), [], "a deleted topic can't be read any more");
 }

@@ -27,7 +27,7 @@ impl From<Values> for Kind {
             Values::Long(_) => Self::Long,
             Values::Ratio => Self::Double,
             Values::OneOf(_) | Values::Version | Values::Start | Values::Topic => Self::Text,
-            Values::SomeOf(_) | Values::Replicas => Self::List,
+            Values::SomeOf(_) | Values::Replicas | Values::Groups => Self::List,
         }
     }
 }
@@ -58,6 +58,7 @@ const OTHERS: &[KafkaSetting] = &[
     hidden("message.downconversion.enable", Values::Boolean),
     hidden("message.format.version", Values::Version),
     hidden("message.timestamp.difference.max.ms", Values::Long(0)),
+    settings::named_groups::SETTING,
     known("preallocate", "true", Values::Boolean),
     known("remote.copy.lag.bytes", "-1", Values::Long(-1)),
     known("remote.copy.lag.ms", "0", Values::Long(-1)),

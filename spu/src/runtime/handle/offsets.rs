@@ -315,9 +315,11 @@ impl<'a> OffsetsHandle<'a> {
         self.topics_here(|config| pressure_trims(config) && !config.keeps_unread)
     }
 
-    /// Topics that keep unread records and that have a replica on this node.
-    pub(crate) fn kept_topics(self) -> Vec<TopicId> {
-        self.topics_here(|config| config.keeps_unread)
+    /// Topics that keep unread records and that have a replica on this node, each with the groups that it names.
+    pub(crate) fn kept_topics(self) -> BTreeMap<TopicId, String> {
+        let image = self.node.metadata();
+        let named = |id| Some((id, image.topics.get(&id)?.named_groups().to_owned()));
+        self.topics_here(|config| config.keeps_unread).into_iter().filter_map(named).collect()
     }
 
     /// True if one of them has been near its limit since the last call.

@@ -3,18 +3,17 @@
 //! One node counts each partition of a group. That is the coordinator of the group if it has an in-sync replica.
 //! Otherwise it is the leader of the partition, which fetches the offset from the coordinator.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use plimsoll_proto::group::GROUP_BYTES_MAX;
-use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
+use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::v1;
 use plimsoll_storage::offsets::{GroupOffsets, OffsetValue, OffsetsTable};
 use prost::Message as _;
 
-use super::assignments::Assignments;
 use crate::runtime::convert::partition_of;
 
 /// Largest number of offsets that are looked at, for each partition of the offsets topic.
@@ -26,21 +25,13 @@ const ANSWER_BYTES_MAX: usize = 3 << 20;
 /// Most bytes of one entry in that answer: the name of a group, and a few numbers.
 const ENTRY_BYTES_MAX: usize = GROUP_BYTES_MAX + 64;
 
-/// The place of a group in a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Position {
-    /// Its next record to read.
-    Committed(Offset),
-    /// It has not committed. It counts from the end of the log at this cluster time.
-    AssignedAt(u64),
-}
-
 /// A group in a partition, as its coordinator knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
     pub(crate) group: Arc<str>,
     pub(crate) partition: PartitionId,
-    pub(crate) position: Position,
+    /// Its next record to read.
+    pub(crate) offset: Offset,
     /// True if the group had members, and has none now.
     pub(crate) is_abandoned: bool,
 }
@@ -48,40 +39,23 @@ pub(crate) struct Commit {
 impl Commit {
     /// Adds this to an answer. Returns the bytes that it takes there.
     fn add_to(&self, answer: &mut v1::GroupCommitsResponse) -> usize {
-        let group = self.group.to_string();
-        let topic_id = self.partition.topic_id.to_bytes();
-        let partition = self.partition.index;
-        let is_abandoned = self.is_abandoned;
-        match self.position {
-            Position::Committed(offset) => {
-                let wire = v1::GroupCommit { group, topic_id, partition, offset: offset.get(), is_abandoned };
-                let bytes = wire.encoded_len();
-                answer.commits.push(wire);
-                bytes
-            }
-            Position::AssignedAt(assigned_ms) => {
-                let wire = v1::UncommittedPartition { group, topic_id, partition, assigned_ms, is_abandoned };
-                let bytes = wire.encoded_len();
-                answer.uncommitted.push(wire);
-                bytes
-            }
-        }
+        let wire = v1::GroupCommit {
+            group: self.group.to_string(),
+            topic_id: self.partition.topic_id.to_bytes(),
+            partition: self.partition.index,
+            offset: self.offset.get(),
+            is_abandoned: self.is_abandoned,
+        };
+        let bytes = wire.encoded_len();
+        answer.commits.push(wire);
+        bytes
     }
 
-    fn from_committed(wire: v1::GroupCommit) -> Option<Self> {
+    fn from_wire(wire: v1::GroupCommit) -> Option<Self> {
         Some(Self {
             partition: partition_of(&wire.topic_id, wire.partition)?,
             group: wire.group.into(),
-            position: Position::Committed(Offset::new(wire.offset).ok()?),
-            is_abandoned: wire.is_abandoned,
-        })
-    }
-
-    fn from_uncommitted(wire: v1::UncommittedPartition) -> Option<Self> {
-        Some(Self {
-            partition: partition_of(&wire.topic_id, wire.partition)?,
-            group: wire.group.into(),
-            position: Position::AssignedAt(wire.assigned_ms),
+            offset: Offset::new(wire.offset).ok()?,
             is_abandoned: wire.is_abandoned,
         })
     }
@@ -100,7 +74,7 @@ fn counter_of(image: &MetadataImage, commit: &Commit, coordinator: SpuId) -> Spu
 type Kept = Arc<Vec<Commit>>;
 
 /// The offsets of one store that are past their time. They stay until the store needs their room, but have no lag and hold no
-/// records. A commit wakes such an offset, and so does a member that gets its partition.
+/// records. A commit wakes such an offset.
 #[derive(Debug, Default)]
 struct Dormant {
     groups: BTreeMap<String, Arc<GroupOffsets>>,
@@ -118,8 +92,6 @@ impl Dormant {
 pub struct Commits {
     /// Groups that this node coordinates, by partition of the offsets topic.
     kept: Mutex<BTreeMap<PartitionId, Kept>>,
-    /// Their partitions, with the same keys.
-    assignments: Mutex<BTreeMap<PartitionId, Assignments>>,
     /// Their dormant offsets, with the same keys.
     dormant: Mutex<BTreeMap<PartitionId, Dormant>>,
     /// Groups of other coordinators.
@@ -129,17 +101,14 @@ pub struct Commits {
 
 impl Commits {
     /// Takes the offsets in a partition that this node leads; `None` if it does not lead any more.
-    pub(crate) fn learn(&self, of: PartitionId, table: Option<&OffsetsTable>, is_crowded: bool, now_ms: u64) {
+    pub(crate) fn learn(&self, of: PartitionId, table: Option<&OffsetsTable>, is_crowded: bool) {
         let found = table.map(|table| {
-            let mut commits = self.with_dormant(of, |dormant| {
+            self.with_dormant(of, |dormant| {
                 dormant.is_store_crowded = is_crowded;
-                committed(table, dormant)
-            });
-            commits.extend(self.uncommitted(of, table, now_ms));
-            Arc::new(commits)
+                Arc::new(committed(table, dormant))
+            })
         });
         if found.is_none() {
-            self.assignments.lock().ignore_poison().remove(&of);
             self.dormant.lock().ignore_poison().remove(&of);
         }
         let mut kept = self.kept.lock().ignore_poison();
@@ -158,6 +127,17 @@ impl Commits {
         self.with_dormant(of, |dormant| dormant.groups = groups);
     }
 
+    /// True if this offset in the store `of` is dormant.
+    pub(crate) fn is_dormant(
+        &self,
+        of: PartitionId,
+        group: &str,
+        partition: &PartitionId,
+        value: &OffsetValue,
+    ) -> bool {
+        self.with_dormant(of, |dormant| dormant.has(group, partition, value))
+    }
+
     /// True if the store `of` has dormant offsets, and needs their room.
     pub(crate) fn needs_room(&self, of: PartitionId) -> bool {
         self.with_dormant(of, |dormant| dormant.is_store_crowded && !dormant.groups.is_empty())
@@ -168,55 +148,6 @@ impl Commits {
         for (name, group) in groups {
             self.with_dormant(of, |dormant| group.offsets.retain(|id, value| !dormant.has(name, id, value)));
         }
-    }
-
-    fn uncommitted(&self, of: PartitionId, table: &OffsetsTable, now_ms: u64) -> Vec<Commit> {
-        let mut all = self.assignments.lock().ignore_poison();
-        let Some(assignments) = all.get_mut(&of) else { return Vec::new() };
-        assignments.follow(|group| table.group(group), now_ms);
-        let commits = assignments.uncommitted().map(|(group, partition, ms)| Commit {
-            group: group.clone(),
-            partition,
-            position: Position::AssignedAt(ms),
-            is_abandoned: table.group(group).is_some_and(is_abandoned),
-        });
-        commits.collect()
-    }
-
-    /// Takes the partitions that the members of a group have, from its coordinator in the partition `of`. `reads` tells
-    /// whether the group still subscribes to a topic.
-    pub(crate) fn assigned(
-        &self,
-        of: PartitionId,
-        group: &str,
-        partitions: &BTreeSet<PartitionId>,
-        reads: impl Fn(TopicId) -> bool,
-        now_ms: u64,
-    ) {
-        self.with_dormant(of, |Dormant { groups, .. }| {
-            if groups.get(group).is_some_and(|old| old.offsets.keys().any(|id| partitions.contains(id))) {
-                groups.remove(group);
-            }
-        });
-        let mut all = self.assignments.lock().ignore_poison();
-        all.entry(of).or_default().note(group, partitions, reads, now_ms);
-    }
-
-    /// True if a group of the coordinator in the partition `of` counts somewhere without a commit.
-    pub(crate) fn has_uncommitted(&self, of: PartitionId, group: &str) -> bool {
-        let all = self.assignments.lock().ignore_poison();
-        all.get(&of).is_some_and(|assignments| assignments.uncommitted().any(|(name, ..)| **name == *group))
-    }
-
-    /// The groups of the coordinator in the partition `of` whose members have had a partition of a topic, and have not
-    /// committed there.
-    pub(crate) fn readers_without_commit(&self, of: PartitionId) -> BTreeMap<Arc<str>, BTreeSet<TopicId>> {
-        let all = self.assignments.lock().ignore_poison();
-        let mut readers = BTreeMap::<Arc<str>, BTreeSet<TopicId>>::new();
-        for (group, partition, _) in all.get(&of).into_iter().flat_map(Assignments::uncommitted) {
-            readers.entry(group.clone()).or_default().insert(partition.topic_id);
-        }
-        readers
     }
 
     fn own(&self) -> Vec<Kept> {
@@ -250,9 +181,7 @@ impl Commits {
 
     /// Takes the answer of another coordinator.
     pub fn fetched(&self, coordinator: SpuId, answer: v1::GroupCommitsResponse) {
-        let committed = answer.commits.into_iter().filter_map(Commit::from_committed);
-        let uncommitted = answer.uncommitted.into_iter().filter_map(Commit::from_uncommitted);
-        let commits = Arc::new(committed.chain(uncommitted).collect());
+        let commits = Arc::new(answer.commits.into_iter().filter_map(Commit::from_wire).collect());
         self.fetched.lock().ignore_poison().insert(coordinator, commits);
     }
 
@@ -292,7 +221,7 @@ fn committed(table: &OffsetsTable, dormant: &Dormant) -> Vec<Commit> {
         awake.map(move |(partition, value)| Commit {
             group: name.clone(),
             partition: *partition,
-            position: Position::Committed(value.offset),
+            offset: value.offset,
             is_abandoned: is_abandoned(group),
         })
     });
@@ -301,6 +230,8 @@ fn committed(table: &OffsetsTable, dormant: &Dormant) -> Vec<Commit> {
 
 #[cfg(test)]
 mod tests {
+    use plimsoll_proto::ids::TopicId;
+
     use super::*;
 
     #[test]
@@ -319,7 +250,7 @@ mod tests {
         let commit = |index| Commit {
             group: "g".into(),
             partition: PartitionId { topic_id, index },
-            position: if index == 2 { Position::AssignedAt(9) } else { Position::Committed(offset) },
+            offset,
             is_abandoned: true,
         };
         let counted = |commits: &Commits, me| {
@@ -331,8 +262,6 @@ mod tests {
         let kept = Arc::new((0..3).map(commit).collect());
         coordinator.kept.lock().expect("no panic").insert(commit(0).partition, kept);
         assert_eq!(counted(&coordinator, 1), [commit(0)]);
-        let answer = coordinator.for_node(&image, SpuId(1), SpuId(3));
-        assert!(answer.commits.is_empty(), "an older node would take an assignment for a commit");
         for (leader, index) in [(2, 1), (3, 2)] {
             let commits = Commits::default();
             commits.fetched(SpuId(1), coordinator.for_node(&image, SpuId(1), SpuId(leader)));

@@ -135,11 +135,6 @@ impl History {
         let even = newest + u64::try_from(beyond_newest).unwrap_or(0);
         Duration::from_millis(even.clamp(least, greatest))
     }
-
-    /// The end of the log at the last remembered moment before `at`, or at the first one if there is none.
-    pub(crate) fn end_at(&self, at: Duration) -> Option<Offset> {
-        self.end_before(self.spans.partition_point(|span| u64::from(span.to_s) <= at.as_secs()))
-    }
 }
 
 #[cfg(test)]
@@ -170,9 +165,6 @@ mod tests {
         }
         for (offset, age) in [(0, 30), (99, 30), (100, 27), (199, 27), (200, 17), (300, 0)] {
             assert_eq!(history.age(s(40), at(offset)), s(age), "{offset}");
-        }
-        for (time, end) in [(0, 100), (12, 100), (18, 200), (23, 200), (30, 300)] {
-            assert_eq!(history.end_at(s(time)), Some(at(end)), "{time}");
         }
         history.note(s(50), ending(50));
         assert_eq!(history.age(s(60), at(10)), s(10), "the log was cut");

@@ -1,6 +1,5 @@
 //! Counts that each request changes: atomics only, and no text is made.
 
-mod assignments;
 pub(crate) mod commits;
 mod free_space;
 pub(crate) mod groups;

@@ -55,11 +55,6 @@ impl Tracked {
         self.history.age(now, offset)
     }
 
-    /// The end of the log at the last survey before `at`, as far as that is remembered.
-    pub(crate) fn end_at(&self, at: Duration) -> Option<Offset> {
-        self.history.end_at(at)
-    }
-
     /// Forgets when the records came. The next survey takes all of them for old ones.
     pub(crate) fn forget_times(&mut self) {
         self.history = History::default();
@@ -116,8 +111,6 @@ pub(crate) struct GroupLag {
     pub(crate) loses_in: Option<Duration>,
     /// Deleted records that the group will skip, or has just skipped.
     pub(crate) lost_records: u64,
-    /// False if the group counts from its assignment in all these partitions.
-    pub(crate) has_committed: bool,
 }
 
 impl GroupLag {
@@ -129,7 +122,6 @@ impl GroupLag {
         self.expires_in = self.expires_in.into_iter().chain(other.expires_in).min();
         self.loses_in = self.loses_in.into_iter().chain(other.loses_in).min();
         self.lost_records = self.lost_records.saturating_add(other.lost_records);
-        self.has_committed |= other.has_committed;
     }
 }
 

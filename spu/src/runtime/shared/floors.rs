@@ -15,8 +15,8 @@ pub struct GroupFloors {
     /// The topics for which all coordinators have answered. In any other topic with the policy `Trim`, disk
     /// pressure trims no records that retention keeps.
     pub topics: BTreeSet<TopicId>,
-    /// Those of them that keep unread records. Silent groups count there, too.
-    pub kept: BTreeSet<TopicId>,
+    /// Those of them that keep unread records, each with the groups that it named in the question. Silent groups count there, too.
+    pub kept: BTreeMap<TopicId, String>,
     /// In these topics, the group that has each floor.
     pub holders: BTreeMap<PartitionId, Arc<str>>,
     /// Floors that have fallen since the node last asked. The answers may lack them.
@@ -38,16 +38,17 @@ impl GroupFloors {
     pub(crate) fn lower(&mut self, partition: PartitionId, offset: Offset) {
         self.lowered.entry(partition).and_modify(|floor| *floor = offset.min(*floor)).or_insert(offset);
         // Without a floor, a topic that keeps unread records keeps all. One commit does not tell what other groups have read.
-        let without_floor = self.kept.contains(&partition.topic_id).then_some(Offset::ZERO);
+        let without_floor = self.kept.contains_key(&partition.topic_id).then_some(Offset::ZERO);
         if self.floors.get(&partition).copied().or(without_floor).is_none_or(|floor| offset < floor) {
             self.floors.insert(partition, offset);
             self.holders.remove(&partition);
         }
     }
 
-    /// The unread records in a topic that keeps them. `groups` is false if the cluster never had a group.
-    pub(crate) fn unread(&self, partition: &PartitionId, groups: bool) -> Unread {
-        let is_known = !self.is_cut_off && self.kept.contains(&partition.topic_id);
+    /// The unread records in a topic that keeps them, and now has the list `named`. `groups` is false if the cluster never had a group.
+    pub(crate) fn unread(&self, partition: &PartitionId, named: &str, groups: bool) -> Unread {
+        let is_known =
+            !self.is_cut_off && self.kept.get(&partition.topic_id).is_some_and(|asked| asked == named);
         match self.floors.get(partition).filter(|_| is_known) {
             Some(from) => Unread {
                 from: *from,
@@ -89,14 +90,15 @@ mod tests {
         let partition = PartitionId { topic_id: TopicId([1; 16]), index: 0 };
         let at = |offset| Offset::new(offset).expect("a small offset");
         let unread = |floors: &GroupFloors| {
-            let Unread { from, holder, group } = floors.unread(&partition, true);
+            let Unread { from, holder, group } = floors.unread(&partition, "", true);
             (from.get(), holder, group.is_some())
         };
         let mut floors = GroupFloors { topics: [partition.topic_id].into(), ..GroupFloors::default() };
         floors.floors.insert(partition, at(7));
         assert_eq!(unread(&floors), (0, TopicHolder::Unknown, false), "this answer leaves out silent groups");
 
-        let answer = GroupFloors { kept: [partition.topic_id].into(), ..GroupFloors::default() };
+        let answer =
+            GroupFloors { kept: [(partition.topic_id, String::new())].into(), ..GroupFloors::default() };
         floors.replace(answer.clone());
         floors.lower(partition, at(5));
         assert_eq!(unread(&floors), (0, TopicHolder::NoGroup, false));
@@ -104,6 +106,11 @@ mod tests {
         let holders = [(partition, "slow".into())].into();
         floors.replace(GroupFloors { floors: [(partition, at(4))].into(), holders, ..answer });
         assert_eq!(unread(&floors), (4, TopicHolder::Group, true));
+        assert_eq!(
+            floors.unread(&partition, "new", true),
+            Unread::default(),
+            "the answer is about other groups"
+        );
         floors.lower(partition, at(2));
         assert_eq!(unread(&floors), (2, TopicHolder::Group, false));
         floors.is_cut_off = true;

@@ -17,10 +17,18 @@ const SHARE_LIFETIME: Duration = Duration::from_secs(2);
 /// For each topic with a limit, the partitions that a volume leads, with their sizes.
 pub(crate) type LedSizes = BTreeMap<TopicId, Vec<(u32, HeldSize)>>;
 
-#[derive(Clone, Copy, Debug)]
+/// The division of a topic's limit among its partitions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Division {
+    pub(crate) share: u64,
+    /// The partitions that keep more, because the share was computed while they had this many unread bytes.
+    pub(crate) larger: BTreeMap<u32, u64>,
+}
+
+#[derive(Clone, Debug)]
 struct Told {
     limit: u64,
-    share: u64,
+    division: Division,
     unread: ToldUnread,
     expires: Duration,
 }
@@ -88,18 +96,17 @@ impl SizeExchange {
         for share in shares.iter().take(HEARTBEAT_TOPICS_MAX).filter(|share| share.share_bytes > 0) {
             if let Ok(topic) = TopicId::from_slice(&share.topic_id) {
                 let unread = ToldUnread { bytes: share.unread_bytes, partition: share.most_unread_partition };
-                state.shares.insert(
-                    topic,
-                    Told { limit: share.limit_bytes, share: share.share_bytes, unread, expires },
-                );
+                let division = Division { share: share.share_bytes, larger: share.larger_shares.clone() };
+                state.shares.insert(topic, Told { limit: share.limit_bytes, division, unread, expires });
             }
         }
     }
 
     /// The controller's share, unless it has expired or was computed from another limit.
-    pub(crate) fn share(&self, topic: TopicId, limit: u64, now: Duration) -> Option<u64> {
-        let told = *self.lock().shares.get(&topic)?;
-        (told.limit == limit && now < told.expires).then_some(told.share)
+    pub(crate) fn share(&self, topic: TopicId, limit: u64, now: Duration) -> Option<Division> {
+        let state = self.lock();
+        let told = state.shares.get(&topic)?;
+        (told.limit == limit && now < told.expires).then(|| told.division.clone())
     }
 
     /// The controller's sum of the unread records, unless it has expired.
@@ -134,7 +141,7 @@ mod tests {
             ..Default::default()
         };
         exchange.hear(&[share(1, 40), share(2, 0)], NOW);
-        assert_eq!(exchange.share(topic(1), 100, NOW), Some(40));
+        assert_eq!(exchange.share(topic(1), 100, NOW).map(|told| told.share), Some(40));
         assert_eq!(exchange.share(topic(1), 200, NOW), None);
         assert_eq!(exchange.share(topic(1), 100, NOW + SHARE_LIFETIME), None);
         assert_eq!(exchange.share(topic(2), 100, NOW), None);

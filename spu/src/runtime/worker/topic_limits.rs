@@ -18,7 +18,7 @@ use super::accounts::RoomAccounts;
 use super::logs::LocalLogs;
 use super::logs::remote::size_of;
 use super::logs::replica::Role;
-use crate::runtime::shared::topic_sizes::LedSizes;
+use crate::runtime::shared::topic_sizes::{Division, LedSizes};
 
 /// The pause between two measurements grows with the number of logs, up to [`PAUSE_MAX`].
 const PAUSE_PER_LOG: Duration = Duration::from_micros(50);
@@ -48,14 +48,15 @@ struct Limited {
     limit: u64,
     /// The topic's limit for each partition; `u64::MAX` without one.
     partition_limit: u64,
-    share: u64,
+    division: Division,
     /// Partitions that the metadata assigns to this volume.
     partitions: Vec<u32>,
 }
 
 impl Limited {
-    fn bytes_max(&self) -> u64 {
-        self.share.min(self.partition_limit)
+    fn bytes_max(&self, index: u32) -> u64 {
+        let Division { share, larger } = &self.division;
+        self.partition_limit.min(*larger.get(&index).unwrap_or(share))
     }
 }
 
@@ -75,10 +76,10 @@ impl Shares {
             let new = || Limited {
                 limit,
                 partition_limit: if config.retention_bytes == 0 { u64::MAX } else { config.retention_bytes },
-                share: before
+                division: before
                     .get(&partition.topic_id)
                     .filter(|old| old.limit == limit)
-                    .map_or(limit, |old| old.share),
+                    .map_or(Division { share: limit, ..Division::default() }, |old| old.division.clone()),
                 partitions: Vec::new(),
             };
             self.topics.entry(partition.topic_id).or_insert_with(new).partitions.push(partition.index);
@@ -86,8 +87,8 @@ impl Shares {
     }
 
     /// Lowers the size limit in `settings` to the share, if the topic has one.
-    pub(crate) fn limited(&self, topic: TopicId, settings: LogSettings) -> LogSettings {
-        let shared = self.topics.get(&topic).map(Limited::bytes_max);
+    pub(crate) fn limited(&self, partition: PartitionId, settings: LogSettings) -> LogSettings {
+        let shared = self.topics.get(&partition.topic_id).map(|topic| topic.bytes_max(partition.index));
         LogSettings { retention_bytes_max: shared.or(settings.retention_bytes_max), ..settings }
     }
 
@@ -96,22 +97,22 @@ impl Shares {
         &mut self,
         now: Duration,
         size: impl Fn(&PartitionId) -> Option<LogSize>,
-        told: impl Fn(TopicId, u64) -> Option<u64>,
+        told: impl Fn(TopicId, u64) -> Option<Division>,
     ) -> Measured {
         let (mut measured, mut pause) = (Measured::default(), Duration::ZERO);
         for (topic_id, topic) in &mut self.topics {
             let id = |index: &u32| PartitionId { topic_id: *topic_id, index: *index };
             let logs: Vec<(u32, LogSize)> =
                 topic.partitions.iter().filter_map(|index| Some((*index, size(&id(index))?))).collect();
-            let sizes: Vec<HeldSize> = logs.iter().map(|(_, log)| log.held).collect();
-            let here = share_beside_unread(topic.limit, &sizes);
-            let lowest = told(*topic_id, topic.limit).map_or(here, |told| told.min(here));
-            let before = topic.bytes_max();
-            topic.share = rounded_up(lowest).min(topic.limit);
-            if topic.bytes_max() != before {
-                measured.changed.extend(logs.iter().map(|(index, _)| (id(index), topic.bytes_max())));
+            let before: Vec<u64> = logs.iter().map(|(index, _)| topic.bytes_max(*index)).collect();
+            topic.division = divide(topic.limit, &logs, told(*topic_id, topic.limit));
+            for ((index, _), before) in logs.iter().zip(before) {
+                if topic.bytes_max(*index) != before {
+                    measured.changed.push((id(index), topic.bytes_max(*index)));
+                }
             }
-            if logs.iter().any(|(_, log)| log.held.bytes >= topic.share - topic.share / 16) {
+            let share = topic.division.share;
+            if logs.iter().any(|(_, log)| log.held.bytes >= share - share / 16) {
                 measured.reached.insert(*topic_id);
             }
             let led = logs.iter().filter(|(_, log)| log.leads).map(|(index, log)| (*index, log.held));
@@ -152,6 +153,20 @@ impl Shares {
     }
 }
 
+/// Takes the lower of two shares: that by these logs, and the `told` one. Unread records have lowered both. So their logs keep
+/// as much for as long as the share acts, even if a group reads them meanwhile.
+fn divide(limit: u64, logs: &[(u32, LogSize)], told: Option<Division>) -> Division {
+    let told = told.unwrap_or(Division { share: limit, ..Division::default() });
+    let staying = |(index, log): &(u32, LogSize)| {
+        let told_bytes = told.larger.get(index).map_or(0, |bytes| log.held.bytes.min(*bytes));
+        HeldSize { unread_bytes: log.held.unread_bytes.max(told_bytes), ..log.held }
+    };
+    let sizes: Vec<HeldSize> = logs.iter().map(staying).collect();
+    let share = rounded_up(share_beside_unread(limit, &sizes).min(told.share)).min(limit);
+    let held = logs.iter().zip(sizes).map(|((index, _), size)| (*index, rounded_up(size.unread_bytes)));
+    Division { share, larger: held.filter(|(_, bytes)| *bytes > share).collect() }
+}
+
 fn rounded_up(bytes: u64) -> u64 {
     let step = 1 << (u64::BITS - bytes.leading_zeros()).saturating_sub(SHARE_BITS);
     bytes.checked_next_multiple_of(step).unwrap_or(u64::MAX)
@@ -174,11 +189,12 @@ mod tests {
             let held = HeldSize { bytes: *sizes.get(id.index as usize)?, unread_bytes: 0 };
             Some(LogSize { held, leads: id.index == 0 })
         };
-        shares.measure(Duration::ZERO, size, |_, _| told)
+        shares
+            .measure(Duration::ZERO, size, |_, _| told.map(|share| Division { share, ..Division::default() }))
     }
 
     fn bytes_max(shares: &Shares) -> Option<u64> {
-        shares.limited(TOPIC, LogSettings::default()).retention_bytes_max
+        shares.limited(PartitionId { topic_id: TOPIC, index: 0 }, LogSettings::default()).retention_bytes_max
     }
 
     #[test]
@@ -207,6 +223,18 @@ mod tests {
         assert_eq!(bytes_max(&shares), Some(1000));
         assign(&mut shares, 4, 0, 0);
         assert_eq!(bytes_max(&shares), None);
+    }
+
+    #[test]
+    fn a_share_that_unread_records_have_lowered_does_not_delete_them_when_they_are_read() {
+        let log = |index, bytes, unread_bytes| {
+            (index, LogSize { held: HeldSize { bytes, unread_bytes }, leads: true })
+        };
+        let full = divide(100, &[log(0, 60, 60), log(1, 40, 40)], None);
+        assert_eq!(full, Division { share: 1, larger: [(0, 60), (1, 40)].into() });
+        let read = [log(0, 60, 0), log(1, 40, 0)];
+        assert_eq!(divide(100, &read, Some(full.clone())), full);
+        assert_eq!(divide(100, &read, None), Division { share: 60, larger: [].into() });
     }
 
     #[test]

@@ -115,6 +115,8 @@ pub enum CleaningHold {
     Uncommitted,
     /// A sealed segment has records of an open transaction, or records behind them.
     OpenTransaction,
+    /// A group has not read the records, and the size limit keeps them for it.
+    Unread,
     /// Records are younger than the minimum lag.
     MinLag,
     /// A tombstone or marker is past its deadline, but another replica may still need it.

@@ -79,11 +79,15 @@ impl Outlook {
         let start = cleaned_to(log).max(if has_holes { log.cleaning.passed_to() } else { Offset::ZERO });
         let is_late = |first_ms| policy.lag_max.is_some_and(|lag| since(first_ms, now_ms) >= millis(lag));
         let settled_end = log.transactions().settled_end();
+        // The size limit bounds the unread records. Without one, a log that no group reads would never be cleaned.
+        let unread_from = log.settings.retention_bytes_max.and(log.settings.unread_from);
         let limit_of = |end: Offset, last_append_ms: u64| {
             if end > log.high_watermark {
                 Some(CleaningHold::Uncommitted)
             } else if end > settled_end {
                 Some(CleaningHold::OpenTransaction)
+            } else if unread_from.is_some_and(|unread| end > unread) {
+                Some(CleaningHold::Unread)
             } else {
                 (since(last_append_ms, now_ms) < millis(policy.lag_min)).then_some(CleaningHold::MinLag)
             }

@@ -33,6 +33,7 @@ pub(super) fn shrinking(entry: &Entry, cx: &Context) -> Shrinking {
         Some(CleaningHold::NoRoom) => SpaceHold::CleaningRoom,
         Some(CleaningHold::Damaged | CleaningHold::Stopped(_)) => SpaceHold::Repair,
         Some(CleaningHold::Uncommitted) => SpaceHold::Uncommitted,
+        Some(CleaningHold::Unread) => SpaceHold::Unread,
         Some(CleaningHold::OpenTransaction) => SpaceHold::Transaction,
         Some(CleaningHold::MinLag) => SpaceHold::CompactionLag,
         Some(CleaningHold::Replicas) => SpaceHold::Tombstones,

@@ -64,7 +64,6 @@ impl GroupsAtRisk {
                 unread_records: lag.records,
                 loses_in_ms: lag.loses_in.map(millis),
                 lost_records: lag.lost_records,
-                is_uncommitted: !lag.has_committed,
             });
         }
         list

@@ -126,6 +126,7 @@ fn wait(view: &CleaningView) -> CleaningWait {
         Some(CleaningHold::Off | CleaningHold::Clock) => CleaningWait::Unspecified,
         Some(CleaningHold::NoRoom) => CleaningWait::Room,
         Some(CleaningHold::Damaged | CleaningHold::Stopped(_)) => CleaningWait::Repair,
+        Some(CleaningHold::Unread) => CleaningWait::Unread,
         Some(CleaningHold::OpenTransaction) => CleaningWait::Transaction,
         Some(CleaningHold::MinLag) => CleaningWait::MinLag,
         Some(CleaningHold::Uncommitted) => CleaningWait::Records,

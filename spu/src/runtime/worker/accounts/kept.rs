@@ -127,8 +127,10 @@ fn measure(context: &Context, volume: &mut Volume, partition: &PartitionId, repl
 }
 
 fn unread(context: &Context, partition: &PartitionId) -> Unread {
-    let has_groups = context.image().topic_by_name(OFFSETS_TOPIC).is_some();
-    context.shared.group_floors.borrow().unread(partition, has_groups)
+    let image = context.image();
+    let has_groups = image.topic_by_name(OFFSETS_TOPIC).is_some();
+    let named = image.topics.get(&partition.topic_id).map_or("", v1::TopicInfo::named_groups);
+    context.shared.group_floors.borrow().unread(partition, named, has_groups)
 }
 
 fn describe(context: &Context, topic_id: TopicId, fill: Fill) -> v1::HeldTopic {

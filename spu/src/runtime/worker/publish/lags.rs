@@ -10,7 +10,7 @@ use plimsoll_storage::log::LogView;
 
 use super::ages::OldRecords;
 use super::kept_sizes::{KeptSizes, bytes_of};
-use crate::runtime::meter::commits::{Commit, Position};
+use crate::runtime::meter::commits::Commit;
 use crate::runtime::meter::groups::{Backlog, GroupWatch, Sighting};
 use crate::runtime::meter::survey::GroupLag;
 use crate::runtime::worker::logs::LocalLogs;
@@ -21,9 +21,6 @@ use crate::runtime::worker::logs::replica::Replica;
 #[derive(Debug)]
 struct Watched {
     watch: GroupWatch,
-    position: Position,
-    /// The offset that `position` stands for.
-    offset: Offset,
     surveyed_at: Duration,
 }
 
@@ -66,13 +63,7 @@ impl Lags {
         let replica = logs.replicas.get(partition)?;
         let log = logs.volume.log(partition)?;
         let key = (*partition, commit.group.clone());
-        let known = self.watched.get(&key).filter(|watched| watched.position == commit.position);
-        let offset = match (commit.position, known) {
-            (Position::Committed(offset), _) => offset,
-            (Position::AssignedAt(_), _) if logs.volume.is_offset_store(partition) => return None,
-            (Position::AssignedAt(_), Some(known)) => known.offset,
-            (Position::AssignedAt(ms), None) => end_at(logs, partition, &log, ms, now)?,
-        };
+        let offset = commit.offset;
         let start = start_of(logs, partition, &log);
         let end = logs.records_end(partition, log.high_watermark);
         let next = offset.max(start);
@@ -104,14 +95,10 @@ impl Lags {
             is_abandoned: commit.is_abandoned,
             backlog,
         };
-        let watched = self.watched.entry(key).or_insert_with(|| Watched {
-            watch: GroupWatch::new(&seen, now),
-            position: commit.position,
-            offset,
-            surveyed_at: now,
-        });
-        watched.position = commit.position;
-        watched.offset = offset;
+        let watched = self
+            .watched
+            .entry(key)
+            .or_insert_with(|| Watched { watch: GroupWatch::new(&seen, now), surveyed_at: now });
         watched.surveyed_at = now;
         let risk = watched.watch.judge(&seen, now);
         logs.context.shared.meter.commits.count_lost(&commit.group, risk.newly_lost_records);
@@ -122,7 +109,6 @@ impl Lags {
             expires_in: backlog.expires_in(),
             loses_in: risk.loses_in,
             lost_records: risk.lost_records,
-            has_committed: matches!(commit.position, Position::Committed(_)),
         })
     }
 
@@ -153,19 +139,4 @@ fn idle(logs: &LocalLogs, partition: &PartitionId, log: &LogView) -> Option<Dura
     let last = Offset::new(log.log_end.get().checked_sub(1)?).ok()?;
     let appended_ms = logs.volume.appended_ms(partition, last)?;
     Some(Duration::from_millis(logs.context.cluster_ms().saturating_sub(appended_ms)))
-}
-
-/// The end of a log at the cluster time `ms`. If records have come since, it is the end at the survey before that time.
-fn end_at(
-    logs: &LocalLogs,
-    partition: &PartitionId,
-    log: &LogView,
-    ms: u64,
-    now: Duration,
-) -> Option<Offset> {
-    let ago = Duration::from_millis(logs.context.cluster_ms().saturating_sub(ms));
-    if idle(logs, partition, log).is_some_and(|idle| idle > ago) {
-        return Some(log.log_end);
-    }
-    logs.replicas.get(partition)?.tracked.end_at(now.saturating_sub(ago))
 }

@@ -77,7 +77,7 @@ impl Surveyor {
         for partition in self.offsets_led.union(&stores) {
             let table = logs.volume.offsets(partition).filter(|_| stores.contains(partition));
             let is_crowded = logs.volume.offsets_room(partition).is_some_and(|room| room.is_crowded);
-            logs.context.shared.meter.commits.learn(*partition, table, is_crowded, logs.context.cluster_ms());
+            logs.context.shared.meter.commits.learn(*partition, table, is_crowded);
         }
         self.offsets_led = stores;
     }
