@@ -317,7 +317,7 @@ impl Reconcile<'_> {
         let (partition, info, now) = (&wanted.partition, wanted.info, self.logs.now());
         let arrival = wanted.arrival;
         let stops_before_reclaim = arrival != v1::Arrival::None && !may_trim_for(image, partition);
-        let settings = LogSettings { stops_before_reclaim, ..self.shares.limited(partition, settings) };
+        let settings = LogSettings { stops_before_reclaim, ..self.shares.limited(*partition, settings) };
         let capacity_bytes = self.logs.volume.level().capacity_bytes;
         let settings =
             self.logs.tiered.with_tiering(image, partition, &wanted.config, capacity_bytes, settings);
