@@ -241,8 +241,8 @@ fn cleaning_leaves_unread_records_to_their_group() {
     shop.must(&format!("topic create t {settings} --wait-for-groups g"));
     shop.write("t --key same", 1000);
     let cleaning = || shop.json("topic describe t")["topic"]["partitions"][0]["cleaning"].to_string();
-    eventually(|| Some(cleaning()).filter(|said| said.contains("groups have read")).ok_or_else(cleaning));
-    let read = shop.says("consume t --group g --until-end", 0, &[]);
+    eventually(|| Some(cleaning()).filter(|said| said.contains("unread")).ok_or_else(cleaning));
+    let read = shop.says("consume t --group g --until-end", 0, &["undo: plimsoll group reset g"]);
     assert_eq!(read.lines().filter(|line| line.ends_with('x')).count(), 1000);
     eventually(|| Some(shop.figures("t", "bytes")[0]).filter(|bytes| *bytes < MIB / 2).ok_or_else(cleaning));
 }

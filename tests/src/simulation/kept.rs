@@ -255,7 +255,8 @@ impl Kept<'_> {
                     while let Some(Ok(_)) = member.next().await {}
                 }
             };
-            drop(host.clock.timeout(stay, Box::pin(looking)).await);
+            // The member goes after its time, or at its first error.
+            let _ = host.clock.timeout(stay, Box::pin(looking)).await;
             host.clock.sleep(SESSION + host.random.jitter(SLOW.1)).await;
         }
     }

@@ -49,8 +49,10 @@ type Committed = BTreeMap<PartitionId, Offset>;
 
 /// Reads the committed offsets of the group. Creates nothing if the group does not exist.
 pub(super) async fn committed(client: &Client, group: &str) -> Result<Committed, GroupError> {
+    let image = client.metadata();
+    let is_named = image.topics.values().any(|topic| topic.waits_for(group));
     // The first group of a cluster creates this topic.
-    if client.metadata().topic_by_name(OFFSETS_TOPIC).is_none() {
+    if image.topic_by_name(OFFSETS_TOPIC).is_none() && !is_named {
         return Ok(Committed::new());
     }
     client.group(group).committed().await

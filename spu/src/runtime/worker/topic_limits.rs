@@ -230,11 +230,11 @@ mod tests {
         let log = |index, bytes, unread_bytes| {
             (index, LogSize { held: HeldSize { bytes, unread_bytes }, leads: true })
         };
-        let full = divide(100, &[log(0, 60, 60), log(1, 40, 40)], None);
-        assert_eq!(full, Division { share: 1, larger: [(0, 60), (1, 40)].into() });
-        let read = [log(0, 60, 0), log(1, 40, 0)];
+        let full = divide(100, &[log(0, 62, 62), log(1, 42, 42)], None);
+        assert_eq!(full, Division { share: 1, larger: [(0, 62), (1, 42)].into() });
+        let read = [log(0, 62, 0), log(1, 42, 0)];
         assert_eq!(divide(100, &read, Some(full.clone())), full);
-        assert_eq!(divide(100, &read, None), Division { share: 60, larger: [].into() });
+        assert_eq!(divide(100, &read, None), Division { share: 58, larger: [].into() });
     }
 
     #[test]
