@@ -288,10 +288,19 @@ fn bounds(told: &RunFacts, plan: &Plan, logged: &LogLines) -> Vec<Event> {
         + LOG_LINES_PER_RESTART * told.wanted.restarts
         + upgrade::log_lines(plan.features.first_level())
         + automatic_moves(told)
+        + commits_of_dividers(told)
         + releases(told);
     let servers = Node::SERVERS.map(|node| node.to_string());
     let lines = logged.by_host().into_iter().filter(|(host, _)| servers.contains(host));
     held.chain(lines.map(|(who, lines)| Event::Logged { who, lines, budget })).collect()
+}
+
+/// These groups have no members, so each commit is an order of an operator. The leading controller logs one line for it.
+fn commits_of_dividers(told: &RunFacts) -> u64 {
+    let Some(view) = told.truth.newest() else { return 0 };
+    let orders =
+        view.state.events().after(0).filter(|event| super::kept::DIVIDERS.contains(&event.group.as_str()));
+    saturate::<u64>(orders.count())
 }
 
 /// Number of moves that the controllers have begun by themselves. A node logs one line when it deletes the old replica.

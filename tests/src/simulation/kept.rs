@@ -57,7 +57,7 @@ const QUICK: Reader = ("kept-quick", Duration::from_millis(200));
 const SLOW: Reader = ("kept-slow", Duration::from_secs(12));
 
 /// Each of these groups commits in one partition only.
-const DIVIDERS: [&str; PARTITIONS as usize] = ["kept-part-0", "kept-part-1"];
+pub(super) const DIVIDERS: [&str; PARTITIONS as usize] = ["kept-part-0", "kept-part-1"];
 
 /// The groups of one run.
 #[derive(Clone, Copy, Debug)]
@@ -223,6 +223,7 @@ impl Kept<'_> {
     async fn read_part(&self, index: u32, group: &'static str) {
         let Observer { client, host, .. } = self.observer;
         let mut next = Offset::ZERO;
+        let mut committed = next;
         loop {
             let read = async {
                 let reader = client.consumer(TOPIC).partitions([index]).start(StartAt::Offset(next));
@@ -237,7 +238,11 @@ impl Kept<'_> {
                         .insert((index, record.offset), payload);
                     next = Offset::new(record.offset.get() + 1)?;
                 }
-                self.commit_part(index, group, next).await
+                if next > committed {
+                    self.commit_part(index, group, next).await?;
+                    committed = next;
+                }
+                Ok::<(), Problem>(())
             };
             // The next round goes on after any error.
             drop(host.clock.timeout(2 * SESSION, Box::pin(read)).await);
