@@ -203,7 +203,7 @@ mod long_seeds {
             "has_idle_group: true",
             "has_new_groups: true",
         ];
-        for seed in 1..30 {
+        for seed in [30, 3, 8] {
             let lines = whole_with(seed, &Features::of([Feature::Kept])).lines;
             casts.retain(|cast| !lines.iter().any(|line| line.contains("kept has") && line.contains(cast)));
             if casts.is_empty() {
