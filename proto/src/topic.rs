@@ -23,6 +23,11 @@ pub const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 64 * 1024..=2 * 1024 * 
 pub const SEGMENT_BYTES_DEFAULT: u64 = 128 << 20;
 /// Limits that a topic can have for its batches.
 pub const BATCH_BYTES: std::ops::RangeInclusive<u32> = 1024..=16 * 1024 * 1024;
+/// Every node takes batches of this size, however little memory it has.
+pub const USUAL_BATCH_BYTES_MAX: u32 = 16 << 20;
+/// Largest message with records. It has room for a batch that is somewhat too large, so that this is refused alone, and its
+/// stream goes on.
+pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Limit for batches if the topic gives none.
 pub const BATCH_BYTES_DEFAULT: u32 = 1024 * 1024;
 /// Pauses that a topic can have between two syncs.

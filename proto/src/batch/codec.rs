@@ -1,10 +1,11 @@
 //! Compression of the records of a batch.
 
-use std::cell::RefCell;
 use std::io::{Read, Write};
+use std::sync::Mutex;
 
 use super::error::BatchError;
 use super::lz4;
+use crate::locks::IgnorePoison as _;
 use crate::numbers::saturate;
 use crate::v1::TopicCompression;
 
@@ -27,6 +28,10 @@ pub enum Compression {
 /// Largest window that a zstd frame may request: 2^27 bytes. Level 22 requests this if it does not know the
 /// size of its input. The decoder uses only as much of it as it decompresses, and that is limited.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+/// The streaming decoder keeps a second copy of the content as its window. Larger content is decoded in one call.
+const ZSTD_STREAMED_BYTES_MAX: usize = 16 << 20;
+/// `ZSTD_error_dstSize_tooSmall`, as the library returns it. Source: `zstd_errors.h`.
+const ZSTD_NO_ROOM: usize = 70usize.wrapping_neg();
 const ZSTD_LEVEL: i32 = 3;
 /// Source: `SnappyCodec.java` of snappy-java.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -104,18 +109,20 @@ pub(super) fn compress(codec: Compression, plain: &[u8]) -> Result<Vec<u8>, Batc
 }
 
 fn zstd_compress(plain: &[u8]) -> std::io::Result<Vec<u8>> {
-    thread_local! {
-        /// A new context would cost more than the compression of a small batch.
-        static COMPRESSOR: RefCell<Option<zstd::bulk::Compressor<'static>>> = const { RefCell::new(None) };
-    }
-    COMPRESSOR.with_borrow_mut(|kept| match kept {
-        Some(compressor) => compressor.compress(plain),
-        None => kept.insert(zstd::bulk::Compressor::new(ZSTD_LEVEL)?).compress(plain),
-    })
+    /// A new context would cost more than the compression of a small batch. One for each thread would take more memory.
+    static SPARE: Mutex<Vec<zstd::bulk::Compressor<'static>>> = Mutex::new(Vec::new());
+    let spare = SPARE.lock().ignore_poison().pop();
+    let mut compressor = spare.map_or_else(|| zstd::bulk::Compressor::new(ZSTD_LEVEL), Ok)?;
+    let packed = compressor.compress(plain);
+    SPARE.lock().ignore_poison().push(compressor);
+    packed
 }
 
 /// Decompresses at most `bytes_max` bytes. Larger content is refused before it takes up memory.
-pub(super) fn decompress(codec: Compression, packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
+///
+/// # Errors
+/// `TooLarge`, or `Decompress` for damaged bytes.
+pub fn decompress(codec: Compression, packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let failed = BatchError::Decompress { codec: codec.name() };
     match codec {
         Compression::None => Ok(packed.to_vec()),
@@ -125,7 +132,18 @@ pub(super) fn decompress(codec: Compression, packed: &[u8], bytes_max: usize) ->
         Compression::Zstd => {
             let mut decoder = zstd::stream::read::Decoder::with_buffer(packed).map_err(|_| failed)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(|_| failed)?;
-            read_bounded(decoder, bytes_max, failed)
+            match read_bounded(decoder, bytes_max.min(ZSTD_STREAMED_BYTES_MAX), failed) {
+                Err(BatchError::TooLarge { .. }) if bytes_max > ZSTD_STREAMED_BYTES_MAX => {}
+                read => return read,
+            }
+            // Only the pages that are written take memory.
+            let mut plain = Vec::new();
+            plain.try_reserve_exact(bytes_max).map_err(|_| failed)?;
+            match zstd::zstd_safe::decompress(&mut plain, packed) {
+                Ok(_) => Ok(plain),
+                Err(ZSTD_NO_ROOM) => Err(too_large(bytes_max + 1, bytes_max)),
+                Err(_) => Err(failed),
+            }
         }
     }
 }

@@ -4,9 +4,11 @@
 //! its output twice. That costs more than the decompression of a batch. This module makes the same checks, and leaves
 //! every other frame and every error to that decoder. Source: `lz4_Frame_format.md` of LZ4, version 1.6.
 
-use std::cell::RefCell;
+use std::sync::Mutex;
 
 use twox_hash::XxHash32;
+
+use crate::locks::IgnorePoison as _;
 
 const MAGIC: u32 = 0x184D_2204;
 /// Version 1 with independent blocks, and the flags that such a frame may add.
@@ -16,20 +18,21 @@ const CONTENT_SIZE: u8 = 0b1000;
 const CONTENT_CHECKSUM: u8 = 0b100;
 /// This bit in the length of a block means that it is not compressed.
 const STORED: u32 = 1 << 31;
-/// Twice the default limit of a batch. Only the pages that a thread has used take memory.
+/// Twice the default limit of a batch. Only the pages that were used take memory.
 const BUFFER_BYTES: usize = 2 << 20;
 
-thread_local! {
-    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
-}
+/// As many buffers as were in use at the same time. One for each thread would take more memory.
+static SPARE: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
 /// Shows the content of a frame to `look`. `None` unless `packed` is exactly one usual frame without a fault, whose
 /// content has at most `bytes_max` bytes and fits into the buffer.
 pub(super) fn with_content<T>(packed: &[u8], bytes_max: usize, look: impl FnOnce(&[u8]) -> T) -> Option<T> {
-    BUFFER.with_borrow_mut(|buffer| {
-        let bytes = decompress(packed, &mut buffer[..bytes_max.min(BUFFER_BYTES)])?;
-        Some(look(&buffer[..bytes]))
-    })
+    let spare = SPARE.lock().ignore_poison().pop();
+    let mut buffer = spare.unwrap_or_else(|| vec![0; BUFFER_BYTES]);
+    let bytes = decompress(packed, &mut buffer[..bytes_max.min(BUFFER_BYTES)]);
+    let seen = bytes.map(|bytes| look(&buffer[..bytes]));
+    SPARE.lock().ignore_poison().push(buffer);
+    seen
 }
 
 /// Returns the size of the content.

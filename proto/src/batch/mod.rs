@@ -39,7 +39,7 @@ mod varint;
 mod verify;
 
 pub use build::{BatchBuilder, NewRecord, RecordParts};
-pub use codec::Compression;
+pub use codec::{Compression, decompress};
 pub use error::BatchError;
 pub use header::{BatchHeader, HEADER_BYTES, ProducerSequence, Sequence};
 pub use marker::{Decision, Marker};

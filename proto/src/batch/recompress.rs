@@ -18,6 +18,9 @@ pub fn recompressed(batch: &[u8], to: Compression, bytes_max: usize) -> Result<B
     let header = BatchHeader::parse(batch)?;
     let (head, packed) = batch.split_at(HEADER_BYTES);
     let plain_bytes_max = Limits::CLIENT.plain_bytes_max;
+    // Content that can't fit is refused before it is copied.
+    let plain_bytes_max =
+        if to == Compression::None { plain_bytes_max.min(bytes_max) } else { plain_bytes_max };
     let records =
         codec::with_content(header.compression, packed, plain_bytes_max, |plain| codec::compress(to, plain))?;
     let bytes = HEADER_BYTES + records.len();

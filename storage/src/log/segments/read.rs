@@ -146,6 +146,16 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
+    /// Most bytes that [`Self::read`] would return. `None` if it would fail.
+    pub(crate) fn read_size(&mut self, env: &mut Env<'_>, from: Offset, max_bytes: usize) -> Option<usize> {
+        let target = self.target(env, from).ok()?;
+        let start = self.locate(&target, from).ok()?;
+        let mut header = [0; batch::HEADER_BYTES];
+        target.source.file().read_at(&mut header, start.position).ok()?;
+        let left = saturate::<usize>(target.size - start.position);
+        Some(BatchHeader::parse(&header).ok()?.size_bytes.max(max_bytes).min(left))
+    }
+
     /// Returns the base offset of the batch that contains `at`. If the batch can't be read, returns the start
     /// of the damage.
     pub(crate) fn batch_start(&mut self, env: &mut Env<'_>, at: Offset) -> Result<Offset, DiskError> {

@@ -231,6 +231,13 @@ impl Volume {
         self.on_partitions(|partitions, cx| partitions.read(partition, (from, limit, max_bytes), cx))
     }
 
+    /// Most bytes that [`Volume::read`] would return. Reads only headers. `None` if that is not known.
+    pub fn read_size(&mut self, partition: &PartitionId, from: Offset, max_bytes: usize) -> Option<usize> {
+        self.on_partitions(|partitions, cx| {
+            partitions.logs.with(partition, cx, |log, env| log.reader().read_size(env, from, max_bytes))?
+        })
+    }
+
     /// Returns true if [`Volume::read`] would wait for the device, and a job does that instead.
     /// [`Volume::take_finished`] tells when to ask again.
     pub fn read_soon(&mut self, partition: &PartitionId, from: Offset, bytes: usize) -> bool {
