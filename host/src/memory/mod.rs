@@ -13,6 +13,7 @@
 mod groups;
 mod judge;
 mod limits;
+mod parts;
 
 use std::sync::{Arc, Mutex};
 
@@ -20,6 +21,8 @@ use plimsoll_proto::locks::IgnorePoison as _;
 
 pub use judge::{Assessment, Judge, MemoryLevel};
 pub use limits::{GroupTexts, Limit, LimitOf, Stalls, Texts, limits};
+pub(crate) use parts::STEP_BYTES;
+pub use parts::{Arrival, MemoryPart, MemoryParts, SMALL_BYTES, SMALL_CONTENT_BYTES, Share};
 
 use crate::OpenFiles;
 

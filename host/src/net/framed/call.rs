@@ -86,7 +86,7 @@ impl Opened {
                 biased;
                 _ = ended => {}
                 // After an error, the answers that have arrived can still be read. Then they tell the error, too.
-                _ = send_all(&mut out, Pieces::default(), requests.map(Ok), || true) => {}
+                _ = send_all(&mut out, Pieces::default(), requests.map(Ok), None, || true) => {}
             }
         });
         tasks.spawn("framed requests", group.run(sending)).detach();

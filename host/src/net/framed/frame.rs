@@ -73,11 +73,16 @@ pub(super) fn head(mut bytes: &[u8], bytes_max: usize) -> Result<Option<(Kind, u
         3 => Kind::End,
         other => return Err(Status::internal(format!("a frame has the unknown kind {other}"))),
     };
-    let length = saturate::<usize>(bytes.get_u32());
+    Ok(Some((kind, HEAD_BYTES + within(bytes.get_u32(), bytes_max)?)))
+}
+
+/// Checks the length of a message.
+pub(super) fn within(length: u32, bytes_max: usize) -> Result<usize, Status> {
+    let length = saturate::<usize>(length);
     if length > bytes_max {
         return Err(Status::out_of_range(format!("a message has {length} bytes; the limit is {bytes_max}")));
     }
-    Ok(Some((kind, HEAD_BYTES + length)))
+    Ok(length)
 }
 
 pub(super) fn decode<M: prost::Message + Default>(body: Bytes) -> Result<M, Status> {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::buf::Limit;
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use futures::Stream;
 use plimsoll_proto::buffer_pool::BufferPool;
 use tokio::io::{AsyncReadExt as _, ReadHalf};
@@ -17,10 +17,11 @@ use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
 use super::frame::{self, End, HEAD_BYTES, Kind, OPENING_BYTES_MAX};
+use crate::memory::{Arrival, MemoryPart, SMALL_BYTES, STEP_BYTES, Share};
 use crate::net::Io;
 
 /// Smaller frames share a buffer of this size. Larger ones get their own.
-const BUFFER_BYTES: usize = 32 << 10;
+const BUFFER_BYTES: usize = SMALL_BYTES;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Seconds in which this end looked for bytes and found none. A pause of this process counts as one, because it says
@@ -46,6 +47,11 @@ pub(super) struct Frames {
     large: Option<Limit<Vec<u8>>>,
     /// Only a server has them. A consumer would keep unused buffers for each of its partitions.
     pub(super) buffers: Option<BufferPool>,
+    /// Large frames wait for memory of this part.
+    pub(super) memory: Option<MemoryPart>,
+    arrival: Option<Arrival>,
+    /// Memory of the last frame, until the caller asks for the next one.
+    arrived: Option<Share>,
     bytes_max: usize,
     second: Pin<Box<Sleep>>,
     pub(super) silence: Silence,
@@ -55,9 +61,19 @@ pub(super) struct Frames {
 impl Frames {
     /// The connection counts as lost after `silent_max` seconds without a byte.
     pub(super) fn new(io: ReadHalf<Io>, silent_max: u32) -> Self {
-        let (second, silence) = (Box::pin(sleep(SECOND)), Silence::default());
-        let (buffer, bytes_max) = (BytesMut::new(), OPENING_BYTES_MAX);
-        Self { io, buffer, large: None, buffers: None, bytes_max, second, silence, silent_max }
+        Self {
+            io,
+            buffer: BytesMut::new(),
+            large: None,
+            buffers: None,
+            memory: None,
+            arrival: None,
+            arrived: None,
+            bytes_max: OPENING_BYTES_MAX,
+            second: Box::pin(sleep(SECOND)),
+            silence: Silence::default(),
+            silent_max,
+        }
     }
 
     pub(super) async fn next(&mut self) -> Result<(Kind, Bytes), Status> {
@@ -71,6 +87,7 @@ impl Frames {
     }
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<(Kind, Bytes), Status>> {
+        self.arrived = None;
         loop {
             let arrived = self.large.as_ref().map_or(&self.buffer[..], |large| large.get_ref());
             match frame::head(arrived, self.bytes_max)? {
@@ -89,6 +106,7 @@ impl Frames {
 
     fn take(&mut self, size: usize) -> Bytes {
         let Some(large) = self.large.take() else { return self.buffer.split_to(size).freeze() };
+        self.arrived = self.arrival.take().map(|arrival| arrival.finish(size));
         let mut large = large.into_inner();
         self.buffer.extend(large.drain(size..));
         match &self.buffers {
@@ -106,6 +124,7 @@ impl Frames {
             large.put_slice(&self.buffer);
             self.buffer.clear();
             self.large = Some(large);
+            self.arrival = self.memory.as_ref().map(Arrival::new);
         } else if self.buffer.capacity() < size {
             let mut larger = BytesMut::with_capacity(BUFFER_BYTES);
             larger.extend_from_slice(&self.buffer);
@@ -114,13 +133,25 @@ impl Frames {
     }
 
     fn poll_more(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        let read = match &mut self.large {
-            Some(large) => pin!(self.io.read_buf(large)).poll(cx),
-            None => pin!(self.io.read_buf(&mut self.buffer)).poll(cx),
+        // A client that holds memory must send a whole step to count as heard.
+        let mut heard_from = 1;
+        let read = match (&mut self.large, &mut self.arrival) {
+            (Some(large), Some(arrival)) => {
+                let have = large.get_ref().len();
+                let left = large.remaining_mut();
+                let step = left.min(STEP_BYTES - have % STEP_BYTES);
+                ready!(arrival.poll_admit(cx, have + step));
+                heard_from = step.min(left - HEAD_BYTES);
+                pin!(self.io.read_buf(&mut BufMut::limit(large, step))).poll(cx)
+            }
+            (Some(large), None) => pin!(self.io.read_buf(large)).poll(cx),
+            (None, _) => pin!(self.io.read_buf(&mut self.buffer)).poll(cx),
         };
         let why = match read {
-            Poll::Ready(Ok(1..)) => {
-                self.silence.set(0);
+            Poll::Ready(Ok(bytes @ 1..)) => {
+                if bytes >= heard_from {
+                    self.silence.set(0);
+                }
                 return Poll::Ready(Ok(()));
             }
             Poll::Ready(Ok(0)) => "the other end closed the connection".to_owned(),
@@ -153,7 +184,9 @@ impl<M> Inbound<M> {
     }
 
     fn end(&mut self) {
-        if let Some((frames, back)) = self.open.take() {
+        if let Some((mut frames, back)) = self.open.take() {
+            frames.arrival = None;
+            frames.arrived = None;
             // The call may have ended.
             drop(back.send(frames));
         }

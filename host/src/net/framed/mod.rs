@@ -12,6 +12,8 @@
 
 mod call;
 mod frame;
+#[cfg(feature = "server")]
+pub mod grpc;
 mod inbound;
 mod outbound;
 mod pieces;

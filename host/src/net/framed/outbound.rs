@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::frame::{self, End, Kind};
 use super::pieces::Pieces;
+use crate::memory::MemoryPart;
 use crate::net::Io;
 
 const PING_EVERY: Duration = Duration::from_secs(1);
@@ -24,12 +25,23 @@ pub(super) async fn write(io: &mut WriteHalf<Io>, pieces: &mut Pieces) -> io::Re
     io.flush().await
 }
 
+/// As [`write`], for records that hold memory of a part.
+async fn write_within(io: &mut WriteHalf<Io>, pieces: &mut Pieces, memory: &MemoryPart) -> io::Result<()> {
+    while pieces.has_remaining() {
+        if memory.unless_stalled(io.write_buf(pieces)).await? == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+    }
+    io.flush().await
+}
+
 /// Sends `pieces`, the messages with pings between them, and the end. Takes no message while the connection is full.
 /// Leaves a ping out unless `may_ping`.
 pub(super) async fn send_all<M: prost::Message>(
     io: &mut WriteHalf<Io>,
     mut pieces: Pieces,
     messages: impl Stream<Item = Result<M, Status>>,
+    memory: Option<&MemoryPart>,
     may_ping: impl Fn() -> bool,
 ) -> io::Result<()> {
     let (mut messages, mut ping) = (pin!(messages), pin!(sleep(PING_EVERY)));
@@ -52,10 +64,16 @@ pub(super) async fn send_all<M: prost::Message>(
             }
             Poll::Ready(None)
         });
-        if let Some(end) = gathering.await {
-            frame::put(&mut pieces, Kind::End, &end);
-            return write(io, &mut pieces).await;
+        let end = gathering.await;
+        if let Some(end) = &end {
+            frame::put(&mut pieces, Kind::End, end);
         }
-        write(io, &mut pieces).await?;
+        match memory {
+            Some(memory) => write_within(io, &mut pieces, memory).await?,
+            None => write(io, &mut pieces).await?,
+        }
+        if end.is_some() {
+            return Ok(());
+        }
     }
 }

@@ -13,6 +13,7 @@ use super::frame::{self, End, GREETING, Kind, Opening};
 use super::inbound::{Frames, Inbound};
 use super::outbound::{send_all, write};
 use super::pieces::Pieces;
+use crate::memory::MemoryPart;
 use crate::net::Io;
 use crate::net::connections::Place;
 use crate::{Gate, Permit, Task, Tasks};
@@ -82,6 +83,7 @@ pub struct Call {
     permit: Permit,
     frames: Frames,
     out: WriteHalf<Io>,
+    answers: Option<MemoryPart>,
 }
 
 impl Call {
@@ -99,7 +101,9 @@ impl Call {
             keys.await;
         }
         match gate.admit(&request) {
-            Ok(permit) => Some(Self { path: request.uri().path().to_owned(), permit, frames, out }),
+            Ok(permit) => {
+                Some(Self { path: request.uri().path().to_owned(), permit, frames, out, answers: None })
+            }
             Err(refusal) => {
                 let mut pieces = Pieces::default();
                 frame::put(&mut pieces, Kind::End, &End::of(&refusal));
@@ -114,6 +118,12 @@ impl Call {
         &self.path
     }
 
+    /// Lets large requests wait for memory of `requests`. The connection gives way when `answers` lacks memory.
+    pub fn within(&mut self, requests: Option<&MemoryPart>, answers: Option<&MemoryPart>) {
+        self.frames.memory = requests.cloned();
+        self.answers = answers.cloned();
+    }
+
     /// Serves the call to its end. `open` makes the answers from the caller and its requests, each of which has at most
     /// `bytes_max`.
     pub async fn answer<R, A: prost::Message, S: Stream<Item = Result<A, Status>>>(
@@ -121,13 +131,13 @@ impl Call {
         bytes_max: usize,
         open: impl FnOnce(Permit, Inbound<R>) -> S,
     ) {
-        let Self { permit, frames, mut out, .. } = self;
+        let Self { permit, frames, mut out, answers, .. } = self;
         let silence = frames.silence.clone();
         let is_heard = move || silence.seconds() < UNHEARD_MAX;
         let (requests, returned) = Inbound::new(frames, bytes_max);
         let mut accepted = Pieces::default();
         frame::put(&mut accepted, Kind::Ping, &());
-        if send_all(&mut out, accepted, open(permit, requests), is_heard).await.is_ok() {
+        if send_all(&mut out, accepted, open(permit, requests), answers.as_ref(), is_heard).await.is_ok() {
             let closing = async {
                 if let Ok(frames) = returned.await {
                     frames.drain().await;

@@ -143,7 +143,7 @@ async fn bad_frames_are_errors_at_once() {
 async fn pings_keep_an_idle_call_and_silence_ends_it() {
     let (clock, (mut messages, far)) = (Clock::real(), inbound(64));
     let mut out = split(Io::new(far, None)).1;
-    let pinging = send_all::<ProduceRequest>(&mut out, Pieces::default(), stream::pending(), || true);
+    let pinging = send_all::<ProduceRequest>(&mut out, Pieces::default(), stream::pending(), None, || true);
     let (_, end) = tokio::join!(clock.timeout(Duration::from_secs(61), pinging), messages.next());
     assert_eq!(end.unwrap().unwrap_err().message(), "the connection was silent for 6 s");
     assert!((64..=67).contains(&clock.now().as_secs()), "{:?}", clock.now());
@@ -160,7 +160,7 @@ async fn a_server_pings_only_a_client_that_it_hears() {
     // The client is silent for three seconds, and later for ever.
     let speaks = || matches!(clock.now().as_secs(), ..20 | 23..=60);
     tokio::select! {
-        _ = send_all::<ProduceRequest>(&mut out, Pieces::default(), stream::pending(), speaks) => {}
+        _ = send_all::<ProduceRequest>(&mut out, Pieces::default(), stream::pending(), None, speaks) => {}
         end = answers.next() => assert_eq!(end.unwrap().unwrap_err().code(), Code::Unavailable),
     }
     assert!((65..=68).contains(&clock.now().as_secs()), "{:?}", clock.now());
