@@ -76,7 +76,7 @@ codes! {
         alert Alert::None;
     MemoryLow "MEMORY_LOW" Degraded
         cause "A storage node has little memory left. The finding names the limit that binds: the machine, or a control group."
-        effect "The node halves its buffers, and the page cache forgets old records. Producers and consumers may become slower."
+        effect "The page cache forgets old records. Producers and consumers may become slower."
         remedy "Raise the limit, or stop other programs on the machine. The node recovers automatically."
         next "plimsoll doctor"
         follows [MemoryCritical]

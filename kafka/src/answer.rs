@@ -18,7 +18,6 @@ use crate::broker::Broker;
 use crate::client::Client;
 use crate::groups::{consumers, coordinator, listing, members, offsets};
 use crate::guard::{self, Change, View};
-use crate::limits::Share;
 use crate::metadata;
 use crate::queues;
 use crate::records;
@@ -32,13 +31,11 @@ use crate::wire::{self, Broken, Call, read};
 pub(crate) struct Answer {
     /// `None` if the client expects no answer.
     pub(crate) response: Option<ResponseKind>,
-    /// Memory of the answer. It is free again when the client has the answer.
-    pub(crate) share: Option<Share>,
 }
 
 impl<R: Into<ResponseKind>> From<R> for Answer {
     fn from(response: R) -> Self {
-        Self { response: Some(response.into()), share: None }
+        Self { response: Some(response.into()) }
     }
 }
 

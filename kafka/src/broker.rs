@@ -15,21 +15,12 @@ use plimsoll_spu::transaction::{ConnectionNumber, Transactions};
 
 use crate::advertised::Advertised;
 use crate::controllers::Controllers;
-use crate::limits::{Budget, Intake};
 use crate::missing_topics::MissingTopics;
 use crate::offsets_view::OffsetsView;
 use crate::queues::ShareSessions;
-use crate::wire;
 
 /// Buffers for the large requests of all connections.
 const REQUEST_BUFFERS: PoolSizes = PoolSizes { step_bytes: 64 << 10, unused_bytes_max: 8 << 20 };
-
-/// Bytes of requests in memory, on all connections.
-const REQUEST_BYTES_MAX: u32 = 256 << 20;
-/// Bytes of records in memory that clients have not read yet, on all connections.
-const ANSWER_BYTES_MAX: u32 = 256 << 20;
-/// Bytes of the fetch sessions of all connections. Further consumers work without a session.
-const SESSION_BYTES_MAX: u32 = 128 << 20;
 
 /// The storage node as the Kafka clients of one listener see it.
 pub(crate) struct Broker {
@@ -47,10 +38,7 @@ pub(crate) struct Broker {
     pub(crate) offsets_view: OffsetsView,
     /// Partitions of a new topic if the client gives no number.
     pub(crate) default_partitions: u32,
-    pub(crate) requests: Intake,
     pub(crate) buffers: BufferPool,
-    pub(crate) answers: Budget,
-    pub(crate) sessions: Budget,
     connections: Arc<AtomicU64>,
     log: LogBudget,
 }
@@ -77,10 +65,7 @@ impl Broker {
             missing_topics: MissingTopics::default(),
             offsets_view: OffsetsView::default(),
             default_partitions: 1,
-            requests: Intake::new(REQUEST_BYTES_MAX, wire::BYTES_MAX),
             buffers: BufferPool::lasting(REQUEST_BUFFERS),
-            answers: Budget::new(ANSWER_BYTES_MAX),
-            sessions: Budget::new(SESSION_BYTES_MAX),
             connections: Arc::default(),
             log: LogBudget::new(),
         }
@@ -92,10 +77,7 @@ impl Broker {
             advertised,
             auto_create_topics: self.auto_create_topics,
             default_partitions: self.default_partitions,
-            requests: self.requests.clone(),
             buffers: self.buffers.clone(),
-            answers: self.answers.clone(),
-            sessions: self.sessions.clone(),
             offsets_view: self.offsets_view.clone(),
             share_sessions: self.share_sessions.clone(),
             connections: self.connections.clone(),

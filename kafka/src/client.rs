@@ -259,7 +259,7 @@ impl Client {
                 // Without a header there is no code, and clients take an empty answer for a yes. They take a refusal for
                 // final, but connect again after a lost connection.
                 if is_bare || matches!(why, Wrong::TooOften | Wrong::Token(TokenError::NoKeys)) {
-                    return Answer { response: None, share: None };
+                    return Answer { response: None };
                 }
                 let told =
                     if matches!(why, Wrong::Token(_) | Wrong::OtherUser) { why } else { Wrong::Password };

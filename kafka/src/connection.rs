@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
+use plimsoll_host::memory::{Arrival, MemoryPart, SMALL_BYTES, Share};
 use plimsoll_host::net::Io;
 use plimsoll_host::{Clock, TaskGroup};
 use plimsoll_proto::buffer_pool::BufferPool;
@@ -20,7 +21,6 @@ use tokio::sync::{mpsc, watch};
 use crate::answer::{self, Due};
 use crate::broker::Broker;
 use crate::client::Client;
-use crate::limits::{Budget, Intake, Share, Taken};
 use crate::oversized;
 use crate::seat::Seat;
 use crate::wire::{self, Broken, Call};
@@ -33,8 +33,8 @@ pub(crate) const TRANSFER_MAX: Duration = Duration::from_secs(60);
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// Requests of one connection that wait for their answers.
 const WAITING_MAX: usize = 64;
-/// Bytes of these requests.
-const WAITING_BYTES_MAX: u32 = 32 << 20;
+/// A request of this size never waits for memory if it is the only one of its connection. So heartbeats and commits go on.
+const LONE_BYTES_MAX: usize = 8 << 10;
 /// A request takes its memory in steps of this size. A client that announces a large request and sends little
 /// keeps little memory from others.
 pub(crate) const STEP: usize = 64 << 10;
@@ -71,7 +71,7 @@ struct Waiting {
 }
 
 /// Memory of a request: the share of its connection, and that of all requests.
-type Memory = (Share, Taken);
+type Memory = (Share, Share);
 
 /// Serves one client until it goes, or until the listener or the node stops.
 pub(crate) async fn serve(broker: Arc<Broker>, io: Io, closed: watch::Receiver<bool>) {
@@ -87,7 +87,11 @@ async fn converse(broker: Arc<Broker>, seat: Seat, io: Io, mut closed: watch::Re
     let (read, write) = tokio::io::split(io);
     let (queue, waiting) = mpsc::channel(WAITING_MAX);
     let mut stopping = broker.node.stopping();
-    let reader = Reader { broker: broker.clone(), client, own: Budget::new(WAITING_BYTES_MAX) };
+    let reader = Reader {
+        broker: broker.clone(),
+        client,
+        own: MemoryPart::new(broker.node.memory().connection_bytes_max),
+    };
     let mut writing = pin!(write_answers(&broker, &seat, write, waiting));
     let ended = tokio::select! {
         ended = reader.run(BufReader::new(read), queue) => ended,
@@ -112,7 +116,7 @@ fn tell(broker: &Broker, peer: &str, ended: Result<(), Ended>) {
 struct Reader {
     broker: Arc<Broker>,
     client: Client,
-    own: Budget,
+    own: MemoryPart,
 }
 
 impl Reader {
@@ -148,17 +152,25 @@ impl Reader {
         let clock = &self.broker.host.clock;
         let length = clock.timeout(IDLE_MAX, read.read_i32()).await.map_err(|_| Ended::Closed)??;
         let bytes = u32::try_from(length).ok().filter(|bytes| *bytes <= self.client.request_bytes_max());
-        let is_oversized = bytes.is_some_and(|bytes| bytes > wire::BYTES_MAX);
         let bytes = bytes.and_then(|bytes| usize::try_from(bytes).ok()).ok_or(Ended::Length(length))?;
         self.client.seat.before_bytes(bytes).await;
-        let own = self.own.take(bytes.saturating_mul(self.broker.node.memory_weight())).await;
-        let broker = &self.broker;
-        let (frame, taken) = if is_oversized {
-            oversized::arrive(clock, read, bytes, &broker.requests).await?
-        } else {
-            arrive(clock, read, bytes, &broker.requests, &broker.buffers).await?
+        let is_lone = self.own.used() == 0 && bytes <= LONE_BYTES_MAX;
+        let own = self.own.take(bytes).await;
+        let memory = self.broker.node.memory();
+        let bytes_max = wire::bytes_max(memory.batch_bytes_max);
+        let mut arrival = (bytes > SMALL_BYTES).then(|| Arrival::new(&memory.requests));
+        let frame = match arrival.as_mut() {
+            Some(arrival) if bytes > bytes_max => {
+                oversized::arrive(clock, read, bytes, bytes_max, arrival).await?
+            }
+            arrival => arrive(clock, read, bytes, arrival, &self.broker.buffers).await?,
         };
-        Ok((frame, (own, taken)))
+        let share = match arrival {
+            Some(arrival) => arrival.finish(frame.len()),
+            None if is_lone => memory.requests.count(bytes),
+            None => memory.requests.take(bytes).await,
+        };
+        Ok((frame, (own, share)))
     }
 }
 
@@ -168,20 +180,22 @@ async fn arrive(
     clock: &Clock,
     read: &mut (impl AsyncRead + Unpin),
     bytes: usize,
-    memory: &Intake,
+    mut arrival: Option<&mut Arrival>,
     buffers: &BufferPool,
-) -> Result<(Bytes, Taken), Ended> {
+) -> Result<Bytes, Ended> {
     let mut frame = buffers.try_take(bytes).map_err(|_| Ended::Memory(bytes))?;
-    let (mut taken, mut left) = (Taken::default(), TRANSFER_MAX);
+    let mut left = TRANSFER_MAX;
     while frame.len() < bytes {
         let step = STEP.min(bytes - frame.len());
-        memory.take(&mut taken, step).await;
+        if let Some(arrival) = &mut arrival {
+            arrival.admit(frame.len() + step).await;
+        }
         let began = clock.now();
         let filled = clock.timeout(left.min(STEP_MAX), fill(read, &mut frame, step)).await;
         filled.map_err(|_| Ended::Slow)??;
         left = left.saturating_sub(clock.now().saturating_sub(began));
     }
-    Ok((buffers.share(frame), taken))
+    Ok(buffers.share(frame))
 }
 
 /// Reads the next `bytes` into room that the frame already has.
@@ -203,19 +217,16 @@ async fn write_answers(
     mut waiting: mpsc::Receiver<Waiting>,
 ) -> Result<(), Ended> {
     while let Some(Waiting { call, due, _memory }) = waiting.recv().await {
-        let answer = due.await?;
-        let Some(response) = answer.response else { continue };
+        let Some(response) = due.await?.response else { continue };
         let pieces = wire::encode(&call, &response)?;
         seat.answered(broker, &response);
         seat.before_bytes(pieces.size()).await;
         let writing = async {
-            pieces.write_to(&mut write).await?;
+            pieces.write_to(&mut write, &broker.node.memory().answers).await?;
             // An encrypted connection may hold back the end of an answer.
-            write.flush().await
+            broker.node.memory().answers.unless_stalled(write.flush()).await
         };
         broker.host.clock.timeout(TRANSFER_MAX, writing).await.map_err(|_| Ended::Closed)??;
-        // Until now its memory was in use.
-        drop(answer.share);
     }
     Ok(())
 }
@@ -248,7 +259,6 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_arrives_at_a_good_rate_or_not_at_all() {
         let clock = &Clock::simulated(0);
-        let memory = &Intake::new(wire::BYTES_MAX * 2, wire::BYTES_MAX);
         for (bytes, part, pause_s, expected_s) in [
             (1 << 20, 64 << 10, 3, Ok(48)),
             // Each step is in time, but not the whole.
@@ -260,10 +270,10 @@ mod tests {
             let (ours, mut theirs) = tokio::io::duplex(1 << 20);
             let began = clock.now();
             let arrives = async move {
-                let arrived = arrive(clock, &mut theirs, bytes, memory, &BufferPool::default()).await;
+                let arrived = arrive(clock, &mut theirs, bytes, None, &BufferPool::default()).await;
                 let took = (clock.now() - began).as_secs();
                 match arrived {
-                    Ok((frame, _)) if frame.len() == bytes => Ok(took),
+                    Ok(frame) if frame.len() == bytes => Ok(took),
                     Err(Ended::Slow) => Err(took),
                     other => panic!("{other:?}"),
                 }
@@ -295,7 +305,7 @@ mod tests {
         let mut slow = Vec::new();
         for _ in 0..20 {
             let mut wire = broker.connect();
-            wire.write(&wire::BYTES_MAX.to_be_bytes()).await;
+            wire.write(&(32_u32 << 20).to_be_bytes()).await;
             wire.write(&[0; 1000]).await;
             slow.push(wire);
         }

@@ -18,7 +18,6 @@ mod controllers;
 pub mod fuzz;
 mod groups;
 mod guard;
-mod limits;
 mod listener;
 mod metadata;
 mod missing_topics;

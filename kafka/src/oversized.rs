@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::{BufMut as _, Bytes};
 use kafka_protocol::messages::ApiKey;
 use plimsoll_host::Clock;
+use plimsoll_host::memory::Arrival;
 use plimsoll_proto::batch::HEADER_BYTES;
 use plimsoll_proto::numbers::saturate;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::connection::{Ended, STEP, STEP_MAX, TRANSFER_MAX};
-use crate::limits::{Intake, Taken};
 use crate::wire;
 
 /// Largest request that gets an answer, in bytes. librdkafka sends no larger one.
@@ -24,13 +24,14 @@ const RESERVED_BYTES: usize = 2 << 20;
 /// First version with compact lengths and tagged fields.
 const COMPACT: i16 = 9;
 
-/// Reads the `bytes` of a request that follow its length.
+/// Reads the `bytes` of a request that follow its length, and keeps at most `kept_max` of them.
 pub(crate) async fn arrive(
     clock: &Clock,
     read: &mut (impl AsyncRead + Unpin),
     bytes: usize,
-    memory: &Intake,
-) -> Result<(Bytes, Taken), Ended> {
+    kept_max: usize,
+    memory: &mut Arrival,
+) -> Result<Bytes, Ended> {
     let mut shrinker = Shrinker {
         clock,
         read,
@@ -40,22 +41,22 @@ pub(crate) async fn arrive(
         time_left: TRANSFER_MAX,
         compact: false,
         kept: Vec::new(),
-        taken: Taken::default(),
+        kept_max,
     };
     shrinker.request().await?;
-    Ok((shrinker.kept.into(), shrinker.taken))
+    Ok(shrinker.kept.into())
 }
 
 struct Shrinker<'a, R> {
     clock: &'a Clock,
     read: &'a mut R,
-    memory: &'a Intake,
+    memory: &'a mut Arrival,
     bytes: usize,
     unread: usize,
     time_left: Duration,
     compact: bool,
     kept: Vec<u8>,
-    taken: Taken,
+    kept_max: usize,
 }
 
 impl<R: AsyncRead + Unpin> Shrinker<'_, R> {
@@ -162,7 +163,7 @@ impl<R: AsyncRead + Unpin> Shrinker<'_, R> {
         let end = self.kept.len() + bytes;
         while self.kept.len() < end {
             let step = STEP.min(end - self.kept.len());
-            self.memory.take(&mut self.taken, step).await;
+            self.memory.admit(self.kept.len() + step).await;
             self.fill(step).await?;
         }
         Ok(())
@@ -182,7 +183,7 @@ impl<R: AsyncRead + Unpin> Shrinker<'_, R> {
     }
 
     fn room(&self) -> usize {
-        saturate::<usize>(wire::BYTES_MAX).saturating_sub(self.kept.len())
+        self.kept_max.saturating_sub(self.kept.len())
     }
 
     fn refusal(&self) -> Ended {

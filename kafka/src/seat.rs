@@ -5,6 +5,7 @@ use kafka_protocol::messages::{ApiKey, ResponseKind};
 use plimsoll_host::TaskGroup;
 use plimsoll_proto::batch::{BatchError, CheckedBatch, TopicRules};
 use plimsoll_spu::migration;
+use plimsoll_spu::runtime::NodeHandle;
 
 use crate::broker::Broker;
 use crate::records;
@@ -25,10 +26,18 @@ impl Seat {
     }
 
     /// Checks the batch of a producer, on a thread that has the time for it.
-    pub(crate) async fn check(&self, batch: &Bytes, rules: TopicRules) -> Result<CheckedBatch, BatchError> {
+    pub(crate) async fn check(
+        &self,
+        node: &NodeHandle,
+        batch: &Bytes,
+        rules: TopicRules,
+    ) -> Result<CheckedBatch, BatchError> {
         let checked = migration::check_if_quick(batch, rules);
         self.leave_unless(checked.is_some()).await;
-        checked.unwrap_or_else(|| CheckedBatch::for_topic(batch.clone(), rules))
+        match checked {
+            Some(checked) => checked,
+            None => node.check(batch, rules).await,
+        }
     }
 
     /// Counts an answer as a step towards the volume of its first partition.

@@ -202,6 +202,7 @@ impl Feed {
         }
         let end = offset(end.max(from));
         Ok(Fetched {
+            lacking_bytes: 0,
             batches: batches.freeze(),
             high_watermark: end,
             last_stable_offset: end,

@@ -238,7 +238,7 @@ pub(crate) async fn fetch(
     }
     let response =
         response(&listed, &settled, locked).with_acquisition_lock_timeout_ms(signed(turn.lock_ms()));
-    Answer { response: Some(response.into()), share: Some(broker.answers.take(bytes).await) }
+    response.into()
 }
 
 fn response(listed: &Codes, settled: &Codes, locked: Vec<LockedRecords>) -> ShareFetchResponse {

@@ -36,10 +36,13 @@ pub(super) async fn fetch_records(
             }
         }
         let Some((header, empty)) = last.filter(|_| records.is_empty()) else {
-            return Ok(Fetched { batches: records.freeze(), ..fetched });
+            return Ok(Fetched { batches: broker.node.memory().answers.hold(records.freeze()), ..fetched });
         };
         let next = FetchJob { from: FetchFrom::Offset(fetched.next_offset), wait_max: Duration::ZERO, ..job };
         let behind = fetch(broker, next).await?;
+        if behind.lacking_bytes > 0 {
+            return Ok(behind);
+        }
         if behind.batches.is_empty() {
             let instead = if takes_empty_batch { None } else { last_record(broker, job, &header).await };
             return Ok(Fetched { batches: instead.unwrap_or(empty), ..fetched });
@@ -69,6 +72,7 @@ async fn last_record(broker: &Broker, job: FetchJob, end: &BatchHeader) -> Optio
         let batch = broker.node.peek(one).await.ok()?.batches;
         let header = first_batch(&batch).ok()?;
         if header.record_count > 0 && !header.control {
+            let _content = broker.node.admit_content(&batch).await;
             return last_record_up_to(&batch, end).ok().map(Bytes::from);
         }
         before = header.base_offset;

@@ -59,7 +59,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
         deadline: broker.host.clock.now() + wait,
         takes_empty_batch: version >= super::cleaned::EMPTY_BATCH,
     };
-    let (read, share) = reading::read(broker, wanted.iter().filter_map(|one| one.job.ok()), bounds).await;
+    let read = reading::read(broker, wanted.iter().filter_map(|one| one.job.ok()), bounds).await;
     count_traffic(broker, &wanted, &read);
     let mut read = read.into_iter().map(|result| result.map_err(|detail| code(&detail, me)));
     let mut results = wanted.iter().filter_map(|one| match one.job {
@@ -75,7 +75,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
     if version >= LEADERS {
         name_leaders(broker, &mut response);
     }
-    Answer { response: Some(response.into()), share }
+    response.into()
 }
 
 /// Counts the records that go into the answer. The reads count nothing, because they may be repeated or discarded.

@@ -11,12 +11,12 @@ use kafka_protocol::messages::produce_response::{
 };
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::batch::{self, BatchError, IfUnknown, TopicRules};
+use plimsoll_proto::batch::{self, BatchError, IfUnknown};
 use plimsoll_proto::ids::{LeaderEpoch, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{Acks, ErrorDetail, ProduceAck, Reason, TopicConfig};
 use plimsoll_spu::room::ClientName;
-use plimsoll_spu::runtime::{ProduceJob, ProduceResult, TransactionName};
+use plimsoll_spu::runtime::{NodeHandle, ProduceJob, ProduceResult, TransactionName};
 use tokio::sync::oneshot;
 
 use super::outlook::{self, Outlook};
@@ -133,7 +133,7 @@ pub(crate) async fn begin(broker: Arc<Broker>, sender: Sender, request: Produce,
 fn unanswered(outcomes: &Outcomes) -> Result<Answer, Broken> {
     let refused = outcomes.iter().flat_map(|(_, all)| all).find_map(|(_, outcome)| outcome.as_ref().err());
     match refused {
-        None => Ok(Answer { response: None, share: None }),
+        None => Ok(Answer { response: None }),
         Some(Refused::ByNode(detail)) => Err(Broken::Unanswered(detail.message.clone())),
         Some(Refused::ByDoor(_, message)) => Err(Broken::Unanswered((*message).to_owned())),
         Some(Refused::WithoutKeys(_)) => Err(Broken::Unanswered(KEYS_NEEDED.to_owned())),
@@ -153,8 +153,7 @@ async fn queue(
     if let Err(code) = topic_ids::check(&image, &topic.name, topic.id) {
         return Begun::Refused(Refused::ByDoor(code, UNKNOWN_ID));
     }
-    let rules_of = |config: &TopicConfig| broker.node.topic_rules(Some(config));
-    match job(&sender.seat, &image, &topic.name, records, acks, timeout, rules_of).await {
+    match job(&broker.node, &sender.seat, &image, &topic.name, records, acks, timeout).await {
         Ok(job) if job.batch.header().transactional && transaction.is_none() => {
             let why = "a batch of a transaction needs a transactional id";
             Begun::Refused(Refused::ByDoor(Code::TransactionalIdAuthorizationFailed, why))
@@ -170,19 +169,24 @@ async fn queue(
 }
 
 async fn job(
+    node: &NodeHandle,
     seat: &Seat,
     image: &MetadataImage,
     topic: &str,
     records: Records,
     acks: Acks,
     timeout: Duration,
-    rules_of: impl FnOnce(&TopicConfig) -> TopicRules,
 ) -> Result<ProduceJob, Refused> {
     let (partition, topic, known) =
         super::find(image, topic, records.partition).map_err(|detail| Refused::ByNode(Box::new(detail)))?;
-    let rules = rules_of(&topic.config.unwrap_or_default());
-    let batch =
-        seat.check(&records.batch, rules).await.map_err(|error| refused_batch(&error, &records.batch))?;
+    let rules = node.topic_rules(Some(&topic.config.unwrap_or_default()));
+    let batch = match seat.check(node, &records.batch, rules).await {
+        Err(BatchError::WithoutKey { .. }) => {
+            let _content = node.admit_content(&records.batch).await;
+            return Err(Refused::WithoutKeys(without_keys(&records.batch)));
+        }
+        checked => checked.map_err(|error| refused_batch(&error))?,
+    };
     Ok(ProduceJob {
         partition,
         leader_epoch: LeaderEpoch(known.leader_epoch),
@@ -201,10 +205,9 @@ fn without_keys(batch: &Bytes) -> Vec<i32> {
     without.map(|(index, _)| index).take(RECORDS_NAMED_MAX).collect()
 }
 
-fn refused_batch(error: &BatchError, batch: &Bytes) -> Refused {
+fn refused_batch(error: &BatchError) -> Refused {
     let reason = match error {
         BatchError::TooLarge { .. } => Reason::RecordTooLarge,
-        BatchError::WithoutKey { .. } => return Refused::WithoutKeys(without_keys(batch)),
         BatchError::Timestamp { .. } => {
             let why = "the time of a record is beyond message.timestamp.before.max.ms or message.timestamp.after.max.ms";
             return Refused::ByDoor(Code::InvalidTimestamp, why);
@@ -224,9 +227,10 @@ fn refused_batch(error: &BatchError, batch: &Bytes) -> Refused {
         | BatchError::Record { .. }
         | BatchError::Decompress { .. } => Reason::CorruptBatch,
         // The bytes arrived undamaged, but the producer built a batch that is not allowed.
-        BatchError::Header { .. } | BatchError::TooManyHeaders { .. } | BatchError::Encode { .. } => {
-            Reason::InvalidArgument
-        }
+        BatchError::Header { .. }
+        | BatchError::WithoutKey { .. }
+        | BatchError::TooManyHeaders { .. }
+        | BatchError::Encode { .. } => Reason::InvalidArgument,
     };
     Refused::ByNode(Box::new(ErrorDetail::not_written(reason, error.to_string())))
 }
@@ -460,8 +464,9 @@ mod tests {
         }
     }
 
-    #[test]
-    fn records_without_a_key_are_named() {
+    #[tokio::test]
+    async fn records_without_a_key_are_named() {
+        let broker = crate::testing::TestBroker::start().await;
         let mut builder = BatchBuilder::new(Compression::None);
         for key in [Some(&b"k"[..]), None, Some(b"k"), None] {
             builder.push(&NewRecord { key, ..NewRecord::default() }).expect("a small record");
@@ -471,9 +476,8 @@ mod tests {
         let job = |policy| {
             let image = image("cleanup.policy", policy);
             let seat = Seat::default();
-            let job = job(&seat, &image, TOPIC, records.clone(), Acks::All, TIMEOUT_DEFAULT, |config| {
-                TopicRules::of(Some(config), 0)
-            });
+            let job =
+                job(&broker.broker.node, &seat, &image, TOPIC, records.clone(), Acks::All, TIMEOUT_DEFAULT);
             futures::FutureExt::now_or_never(job).expect("no thread is left")
         };
         job("delete").expect("other topics need no keys");

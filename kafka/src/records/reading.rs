@@ -13,7 +13,6 @@ use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
 
 use super::cleaned;
 use crate::broker::Broker;
-use crate::limits::{Share, shrink};
 use crate::offsets_view;
 
 /// Partitions that are read at the same time.
@@ -66,6 +65,10 @@ impl Part {
             || self.result.as_ref().is_ok_and(|read| read.next_offset < end(read) && self.size() > 0)
     }
 
+    fn lacks_memory(&self) -> bool {
+        self.result.as_ref().is_ok_and(|fetched| fetched.lacking_bytes > 0)
+    }
+
     /// Bytes that count towards the minimum. As in Apache Kafka, a backlog counts up to the limit of its partition.
     fn available(&self) -> usize {
         if self.has_more() { self.job.bytes_max.max(self.size()) } else { self.size() }
@@ -81,13 +84,13 @@ impl Part {
     }
 }
 
-/// Returns a result for each job, and the memory that the results take. Answers when enough bytes are there, when a
+/// Returns a result for each job. Answers when enough bytes are there, when a
 /// partition has an error, or at the deadline.
 pub(super) async fn read(
     broker: &Broker,
     jobs: impl Iterator<Item = FetchJob>,
     bounds: Bounds,
-) -> (Vec<Result<Fetched, ErrorDetail>>, Option<Share>) {
+) -> Vec<Result<Fetched, ErrorDetail>> {
     let mut parts: Vec<Part> = jobs
         .map(|job| Part {
             job,
@@ -96,54 +99,40 @@ pub(super) async fn read(
             takes_empty_batch: bounds.takes_empty_batch,
         })
         .collect();
-    let mut share = read_within(broker, &mut parts, bounds.bytes_max).await;
+    read_within(broker, &mut parts, bounds.bytes_max).await;
     let available = parts.iter().map(Part::available).fold(0, usize::saturating_add);
-    let is_due = parts.iter().any(|part| part.result.is_err() || part.needs_read);
+    let is_due = parts.iter().any(|part| part.result.is_err() || part.needs_read || part.lacks_memory());
     if !is_due && available < bounds.bytes_min && broker.host.clock.now() < bounds.deadline {
         let ends: Vec<Option<FetchJob>> = parts.iter().map(behind).collect();
         // A client may wait for a minute. Its records take no memory meanwhile.
         parts.iter_mut().for_each(Part::put_back);
-        drop(share);
         wait(broker, &mut parts, ends, bounds.bytes_min - available, bounds.deadline).await;
-        share = keep_within(broker, &parts, bounds.bytes_max);
-        if share.is_none() {
+        if parts.iter().any(Part::has_more) || parts.iter().map(Part::size).sum::<usize>() > bounds.bytes_max
+        {
             parts.iter_mut().for_each(Part::put_back);
-            share = read_within(broker, &mut parts, bounds.bytes_max).await;
+            read_within(broker, &mut parts, bounds.bytes_max).await;
         }
     }
-    (parts.into_iter().map(|part| part.result).collect(), share)
+    // Only an answer without records waits for memory, because others would hold memory meanwhile. It gets one partition.
+    if parts.iter().all(|part| part.size() == 0)
+        && let Some(part) = parts.iter_mut().find(|part| part.lacks_memory())
+    {
+        part.job.wait_max = MEMORY_WAIT_MAX;
+        Box::pin(read_one(broker, part, bounds.bytes_max)).await;
+    }
+    parts.into_iter().map(|part| part.result).collect()
 }
 
 /// A result without records.
 pub(super) fn nothing() -> Fetched {
-    Fetched {
-        batches: Bytes::new(),
-        high_watermark: Offset::ZERO,
-        last_stable_offset: Offset::ZERO,
-        aborted: Vec::new(),
-        log_start: Offset::ZERO,
-        next_offset: Offset::ZERO,
-        leader_epoch: Default::default(),
-    }
-}
-
-/// Takes memory for the records that a wait has brought. `None` if they must be read again.
-fn keep_within(broker: &Broker, parts: &[Part], limit: usize) -> Option<Share> {
-    let bytes: usize = parts.iter().map(Part::size).sum();
-    let is_complete = !parts.iter().any(Part::has_more);
-    let fits = bytes <= limit / broker.node.memory_weight();
-    (is_complete && fits).then(|| broker.answers.try_take(bytes)).flatten()
+    Fetched::default()
 }
 
 /// Reads the partitions that need it, in the order of the request, up to `limit` bytes.
-async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) -> Option<Share> {
+async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) {
     let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.needs_read).collect();
-    if parts.is_empty() {
-        return None;
-    }
-    let limit = limit / broker.node.memory_weight();
-    let mut share = broker.host.clock.timeout(MEMORY_WAIT_MAX, broker.answers.take(limit)).await.ok();
-    let (mut taken, mut is_full) = (0, share.is_none());
+    let mut taken = 0;
+    let mut is_full = false;
     let share_min = if limit >= AT_ONCE * SHARE_BYTES_MIN { SHARE_BYTES_MIN } else { 1 };
     let mut rest = &mut parts[..];
     while !is_full && !rest.is_empty() {
@@ -165,10 +154,6 @@ async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) -> Optio
     for some in rest.chunks_mut(ENDS_AT_ONCE) {
         join_all(some.iter_mut().map(|part| ends_only(broker, part))).await;
     }
-    if let Some(share) = &mut share {
-        shrink(share, taken);
-    }
-    share
 }
 
 async fn read_one(broker: &Broker, part: &mut Part, bytes_max: usize) {
@@ -250,7 +235,9 @@ async fn wait(
 /// log, so that they repeat or skip records that are whole.
 pub(super) async fn fetch(broker: &Broker, mut job: FetchJob) -> Result<Fetched, ErrorDetail> {
     if offsets_view::has(broker, job.partition) {
-        return Box::pin(broker.offsets_view.fetch(broker, job)).await;
+        let fetched = Box::pin(broker.offsets_view.fetch(broker, job)).await?;
+        let memory = broker.node.memory().answers.take(fetched.batches.len()).await;
+        return Ok(Fetched { batches: memory.attach(fetched.batches), ..fetched });
     }
     loop {
         let result = broker.node.peek(job).await;

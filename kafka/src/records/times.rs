@@ -15,6 +15,7 @@ pub(super) async fn of_record(
 ) -> Result<i64, ErrorDetail> {
     let Ok(offset) = Offset::new(offset) else { return Ok(-1) };
     let batches = super::reading::batch_at(broker, partition, offset).await?;
+    let _content = broker.node.admit_content(&batches).await;
     let batch = iter_batches(&batches).find_map(Result::ok).map(|(_, batch)| batch);
     let all = batch.and_then(|batch| records(&batch, &Limits::default()).ok());
     let found =

@@ -176,11 +176,8 @@ async fn a_session_ends_with_new_permissions_and_is_of_no_use_on_another_connect
 async fn without_memory_for_sessions_a_consumer_gets_full_answers() {
     let broker = start().await;
     let mut first = Consumer::new(&broker).await;
-    let sessions = &broker.broker.sessions;
-    let mut rest = Vec::new();
-    for bits in (0..31).rev() {
-        rest.extend(sessions.try_take(1 << bits));
-    }
+    let part = &broker.broker.node.memory().connections;
+    let _rest: Vec<_> = std::iter::from_fn(|| part.try_take(400)).collect();
     assert_eq!(Consumer::new(&broker).await.id, 0);
     let grown = first.fetch(request(&[(PARTITIONS, 0)])).await;
     assert_eq!(grown.error_code, Code::FetchSessionIdNotFound.code());

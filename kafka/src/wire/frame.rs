@@ -10,14 +10,17 @@ use super::apis::{APIS, Api, served};
 use super::pieces::Pieces;
 use super::{Broken, bare, read};
 
-/// Largest request, in bytes.
-pub(crate) const BYTES_MAX: u32 = 32 << 20;
 /// Largest request without records, in bytes. A list in it takes up to a hundred times its size in memory.
 const PLAIN_BYTES_MAX: usize = 2 << 20;
 /// Room for the answer to a Produce or Fetch of a few partitions, so that its buffer need not grow.
 const USUAL_ANSWER_BYTES: usize = 512;
 /// Code of a version that the listener does not speak.
 const UNSUPPORTED_VERSION: i16 = 35;
+
+/// Size of the largest request that a node keeps whole, if its largest batch has this size.
+pub(crate) fn bytes_max(batch_bytes_max: usize) -> usize {
+    (batch_bytes_max + 2 * PLAIN_BYTES_MAX).max(32 << 20)
+}
 
 /// The header of a request.
 #[derive(Clone, Debug)]

@@ -17,7 +17,7 @@ pub(crate) use apis::APIS;
 #[cfg(test)]
 pub(crate) use apis::Api;
 pub(crate) use decode::read;
-pub(crate) use frame::{BYTES_MAX, Call, encode, parse, refuse_version, versions};
+pub(crate) use frame::{Call, bytes_max, encode, parse, refuse_version, versions};
 pub(crate) use produce_request::{PRODUCE_IDS, Produce, Records, produce};
 pub(crate) use topic_ref::TopicRef;
 

@@ -7,6 +7,7 @@ use std::ops::Range;
 use bytes::buf::UninitSlice;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::buf::ByteBufMut;
+use plimsoll_host::memory::MemoryPart;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 /// Fewer bytes of records are copied. That is cheaper than one more piece.
@@ -57,12 +58,16 @@ impl Pieces {
         slices
     }
 
-    /// Writes all bytes. Not cancel safe.
-    pub(crate) async fn write_to(&self, write: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+    /// Writes all bytes, unless the client stalls while `memory` is short. Not cancel safe.
+    pub(crate) async fn write_to(
+        &self,
+        write: &mut (impl AsyncWrite + Unpin),
+        memory: &MemoryPart,
+    ) -> io::Result<()> {
         let mut slices = self.slices();
         let mut rest = &mut slices[..];
         while !rest.is_empty() {
-            match write.write_vectored(rest).await? {
+            match memory.unless_stalled(write.write_vectored(rest)).await? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
                 written => IoSlice::advance_slices(&mut rest, written),
             }
@@ -136,7 +141,7 @@ mod tests {
             // Each write takes only a part.
             let (mut ours, mut theirs) = tokio::io::duplex(777);
             let mut arrived = Vec::new();
-            let writing = async move { pieces.write_to(&mut ours).await };
+            let writing = async move { pieces.write_to(&mut ours, &MemoryPart::new(1)).await };
             tokio::try_join!(writing, theirs.read_to_end(&mut arrived)).unwrap();
             assert!(arrived == expected, "version {version}");
         }

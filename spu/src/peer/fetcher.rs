@@ -272,6 +272,7 @@ impl Fetcher {
                     continue;
                 }
             };
+            let _memory = self.node.memory().replication.count(prost::Message::encoded_len(&answer));
             migration::replicated(&self.task_group, &self.node, &answer).await;
             let asked = stream.under_way.pop_front().unwrap_or_default();
             if let Some(detail) = answer.error {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
-use plimsoll_host::net::framed::Messages;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use plimsoll_host::net::framed::{Messages, grpc};
 use plimsoll_host::{ChannelOptions, Host, Probe, Task, TaskGroup};
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
@@ -70,7 +70,13 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<v1::ReplicateRequest>>,
     ) -> Result<Response<Responses>, Status> {
-        Ok(Response::new(self.open_replicate(TaskGroup::default(), Box::pin(request.into_inner()))))
+        let answers = self.open_replicate(TaskGroup::default(), Box::pin(request.into_inner()));
+        Ok(grpc::respond(
+            stream::empty().boxed(),
+            &self.host.tasks,
+            self.node.memory().replication.clone(),
+            answers,
+        ))
     }
 
     async fn standing(

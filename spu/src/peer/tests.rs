@@ -22,6 +22,7 @@ pub(crate) async fn serve(cluster: &mut TestCluster) -> (Vec<Task>, Vec<String>)
         let address = listener.local_addr().expect("bound").to_string();
         let service = PeerService::new(cluster.host.clone(), cluster.nodes[at].handle.clone());
         let server = plimsoll_host::server(&ServerOptions::default())
+            .layer(plimsoll_host::net::framed::grpc::layer())
             .add_service(PeerServer::new(service))
             .serve_with_incoming(listener.into_incoming());
         servers.push(cluster.host.tasks.spawn("test server", async move { drop(server.await) }));

@@ -49,6 +49,7 @@ pub(super) async fn read(
     if batches.is_empty() {
         return Err(ErrorDetail::not_written(Reason::OffsetNotAvailable, "the record is not readable yet"));
     }
+    let _content = node.admit_content(&batches).await;
     // A batch that can't be decoded stays so. Its records must not hold up the other letters.
     Ok(letters_from(&batches, dead, bytes_max).unwrap_or_else(|_| vec![Letter::bare(first)]))
 }

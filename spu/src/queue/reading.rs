@@ -1,6 +1,7 @@
 //! Reads the log for a worker, and locks the records that it finds.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_proto::batch::{BatchHeader, Thinning, iter_batches};
@@ -13,6 +14,8 @@ use crate::runtime::{FetchJob, Fetched, NodeHandle};
 
 /// Most reads of one partition for one answer. Released records may lie far apart.
 const READS_MAX: usize = 8;
+/// Longest wait for memory. Only an answer without records waits, because others would hold memory meanwhile.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Takes what a read at `from` tells about the log. Returns false if the queue must wait.
 pub(super) fn note(
@@ -44,6 +47,7 @@ pub(super) async fn lock(
     queue: &Queue,
     grant: &mut Grant,
     bytes_max: usize,
+    holds_records: bool,
 ) -> Option<LockedRecords> {
     let mut record_bytes = queue.reading.lock().await;
     let (mut batches, mut ranges, mut bytes, mut read_to) = (Vec::<Bytes>::new(), Vec::new(), 0, 0);
@@ -57,7 +61,18 @@ pub(super) async fn lock(
             bytes_max: wanted.min(bytes_max - bytes),
             ..queue.read_at(from, &node.metadata().settings)
         };
-        let (read, now) = (node.peek(job).await, node.clock().now());
+        let mut read = node.peek(job).await;
+        if read.as_ref().is_ok_and(|fetched| fetched.lacking_bytes > 0) {
+            if holds_records || bytes > 0 {
+                break;
+            }
+            read = node.peek(FetchJob { wait_max: MEMORY_WAIT_MAX, ..job }).await;
+        }
+        let _content = match &read {
+            Ok(fetched) if has_thinned(&fetched.batches) => node.admit_content(&fetched.batches).await,
+            Ok(_) | Err(_) => None,
+        };
+        let now = node.clock().now();
         queue.change(|state| {
             note(state, from, &job, &read);
             let Ok(fetched) = &read else { return };
@@ -88,13 +103,24 @@ pub(super) async fn lock(
             }
         });
     }
-    let batches = if batches.len() > 1 { batches.concat().into() } else { batches.pop()? };
+    let batches = if batches.len() > 1 {
+        node.memory().answers.hold(batches.concat().into())
+    } else {
+        batches.pop()?
+    };
     Some(LockedRecords {
         topic_id: queue.partition.topic_id.to_bytes(),
         partition: queue.partition.index,
         batches,
         ranges,
     })
+}
+
+/// True if only the content of a batch tells which of its offsets have records.
+fn has_thinned(batches: &Bytes) -> bool {
+    iter_batches(batches)
+        .map_while(Result::ok)
+        .any(|(header, _)| header.record_count != header.offset_count())
 }
 
 /// The offsets of a batch that have a record for workers.

@@ -156,14 +156,16 @@ impl<'a> ShareRequest<'a> {
     async fn lock(&self, queues: &[Arc<Queue>], demand: Demand) -> Vec<LockedRecords> {
         let (node, mut grant) =
             (&self.queues.node, Grant::new(self.worker, demand.records_max, demand.is_strict));
-        let (mut bytes_left, mut deliveries) =
-            (demand.bytes_max.clamp(1, BYTES_MAX / node.memory_weight()), Vec::new());
+        let mut bytes_left = demand.bytes_max.clamp(1, BYTES_MAX);
+        let mut deliveries = Vec::new();
         for queue in queues {
             queue.change(|state| {
                 state.set_rules(self.rules);
                 state.visit(self.worker, node.clock().now());
             });
-            if let Some(locked) = reading::lock(node, queue, &mut grant, bytes_left).await {
+            if let Some(locked) =
+                reading::lock(node, queue, &mut grant, bytes_left, !deliveries.is_empty()).await
+            {
                 bytes_left = bytes_left.saturating_sub(locked.batches.len());
                 deliveries.push(self.deliver(queue, locked));
             }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_host::Permit;
+use plimsoll_host::net::framed::grpc;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId, TopicId};
 use plimsoll_proto::quota::Direction;
@@ -74,7 +75,14 @@ impl v1::queue_server::Queue for QueueService {
         if let Some(allowance) = allowance {
             allowance.charge(partitions.iter().map(|locked| locked.batches.len()).sum());
         }
-        Ok(Response::new(v1::TakeRecordsResponse { partitions, lock_ms: turn.lock_ms() }))
+        let answer =
+            futures::stream::iter([Ok(v1::TakeRecordsResponse { partitions, lock_ms: turn.lock_ms() })]);
+        Ok(grpc::respond(
+            Default::default(),
+            &node.host().tasks,
+            node.memory().answers.clone(),
+            Box::pin(answer),
+        ))
     }
 
     async fn settle_records(

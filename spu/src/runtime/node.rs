@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use plimsoll_host::Host;
 use plimsoll_host::log_budget::LogBudget;
+use plimsoll_host::memory::MemoryParts;
 use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_storage::fs::{DiskError, SharedDisk};
@@ -57,6 +58,10 @@ pub struct VolumeTuning {
     pub scrub: ScrubSettings,
     /// A thread may stay awake between small batches that come quickly. Default true.
     pub busy_poll: bool,
+    /// Memory of the whole node in bytes, which is divided into [`MemoryParts`]. Default 1 GiB.
+    pub memory_bytes: u64,
+    /// A lower limit for the bytes of requests in flight. Default none.
+    pub in_flight_bytes_max: Option<u64>,
 }
 
 impl VolumeTuning {
@@ -78,6 +83,8 @@ impl Default for VolumeTuning {
             open_logs_max: 256,
             scrub: ScrubSettings::default(),
             busy_poll: false,
+            memory_bytes: 1 << 30,
+            in_flight_bytes_max: None,
         }
     }
 }
@@ -132,7 +139,8 @@ impl Node {
         if settings.disks.is_empty() && settings.missing.is_empty() {
             return Err(NodeError::NoVolume);
         }
-        let shared = Arc::new(Shared::new(settings.spu_id, settings.cluster_id, settings.missing));
+        let parts = MemoryParts::of(settings.tuning.memory_bytes, settings.tuning.in_flight_bytes_max);
+        let shared = Arc::new(Shared::new(settings.spu_id, settings.cluster_id, settings.missing, parts));
         let (control, requests) = mpsc::channel(CONTROL_QUEUE);
         let log_budget = LogBudget::new();
         memory::watch(&host, &shared, &log_budget);

@@ -144,6 +144,8 @@ pub struct Fetched {
     pub next_offset: Offset,
     /// Leader epoch that this node knows.
     pub leader_epoch: LeaderEpoch,
+    /// Size of the next records, if the node had no memory for them. Otherwise 0.
+    pub lacking_bytes: usize,
 }
 
 impl Fetched {
@@ -165,7 +167,7 @@ impl Fetched {
         records
     }
 
-    /// True if the next records exist, but are still on their way from the object store. Ask again, with a wait.
+    /// True if the next records exist, but still wait for the object store or for memory. Ask again, with a wait.
     pub fn awaits_download(&self, read_committed: bool) -> bool {
         let end = if read_committed { self.last_stable_offset } else { self.high_watermark };
         self.batches.is_empty() && self.next_offset < end

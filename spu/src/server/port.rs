@@ -4,18 +4,15 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use plimsoll_host::net::framed::{Call, FramedCalls};
+use plimsoll_host::net::framed::{Call, FramedCalls, grpc};
 use plimsoll_host::{Gate, Host, Listener, ServerOptions, TaskGroup};
 use plimsoll_proto::methods;
+use plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
 use crate::peer::PeerService;
 use crate::session::SpuService;
-
-/// Largest accepted message. It is far above the largest batch of a topic. So a batch over its topic's limit
-/// is refused alone, and its stream goes on.
-pub(super) const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// The services behind the port.
 pub(super) struct Port {
@@ -39,6 +36,7 @@ impl Port {
             listener.into_incoming().filter_map(|io| ready(io.map(|io| framed.take(io)).transpose()));
         let served = plimsoll_host::server(&ServerOptions::default())
             .layer(gate.layer())
+            .layer(grpc::layer())
             .add_routes(routes)
             .serve_with_incoming_shutdown(others, stopped)
             .await;
@@ -49,16 +47,21 @@ impl Port {
     }
 }
 
-async fn answer(call: Call, task_group: TaskGroup, clients: SpuService, peers: Arc<PeerService>) {
+async fn answer(mut call: Call, task_group: TaskGroup, clients: SpuService, peers: Arc<PeerService>) {
     let most = MESSAGE_BYTES_MAX;
+    let memory = clients.memory();
     match call.path() {
         methods::PRODUCE => {
+            call.within(Some(&memory.requests), None);
             call.answer(most, |permit, asks| clients.open_produce(task_group, permit, asks.boxed())).await
         }
         methods::FETCH => {
+            call.within(Some(&memory.requests), Some(&memory.answers));
             call.answer(most, |permit, asks| clients.open_fetch(task_group, permit, asks.boxed())).await
         }
         methods::REPLICATE => {
+            // Producers hold the memory for requests until followers have fetched.
+            call.within(None, Some(&memory.replication));
             call.answer(most, move |_, asks| peers.open_replicate(task_group, asks.boxed())).await
         }
         _ => {}

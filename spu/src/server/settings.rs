@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use plimsoll_host::TlsFiles;
 use plimsoll_host::config::{Address, ByteSize, Secret, Span};
-use plimsoll_host::memory::Limit;
+use plimsoll_host::memory::{Limit, LimitOf};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::topic::PARTITIONS_MAX;
 use plimsoll_storage::fs::SharedDisk;
@@ -21,13 +21,12 @@ use super::named_listener::{self, NamedListener};
 use super::unopened::UnopenedDisk;
 use crate::control::{HeartbeatTimings, controller_authority};
 use crate::runtime::{ScrubSettings, VolumeTuning};
-use crate::session::{BudgetLimits, SessionSettings};
+use crate::session::SessionSettings;
 
 /// Silence after which a controller suspects that a node is down.
 const SUSPECT_AFTER: Duration = Duration::from_secs(6);
-/// Memory that a node needs beside its buffers: the program, its threads, and new records that the disk does not
-/// have yet.
-const MEMORY_BASE_BYTES: u64 = 128 << 20;
+/// With less memory, the largest batches do not fit into their parts.
+const MEMORY_NEEDED: ByteSize = ByteSize(384 << 20);
 /// Length of a lease, counted from the sending of the last answered heartbeat.
 const LEASE: Duration = Duration::from_secs(9);
 
@@ -101,11 +100,13 @@ pub struct SpuSettings {
     pub heartbeat_answer_wait_max: Span,
     /// Timeout for handing over leaderships when the node stops. Default "5s"; less than the lease (9 s).
     pub hand_over_max: Span,
-    /// Largest amount of produce in flight in the node; more is refused with MEMORY_PRESSURE. Default
-    /// "256MiB"; minimum "1MiB", maximum "2GiB".
-    pub produce_in_flight_bytes_max: ByteSize,
+    /// Memory of the node, which it divides into fixed parts. Default: the limit of its control group, or else "1GiB", but
+    /// at most half of the machine. Minimum "64MiB".
+    pub memory: Option<ByteSize>,
+    /// Lowers the amount of requests in flight in the node, which `memory` sets. Default none; minimum "1MiB", maximum "2GiB".
+    pub produce_in_flight_bytes_max: Option<ByteSize>,
     /// Largest amount of produce in flight on one stream. The node reads no further from a stream at its
-    /// limit. Default "32MiB"; minimum "1MiB", maximum that of the node.
+    /// limit. Default "32MiB"; minimum "1MiB", maximum "2GiB". A stream gets at most 1/32 of `memory`.
     pub stream_in_flight_bytes_max: ByteSize,
     /// Largest size of the batches in one message to a consumer; a single larger batch is sent whole. Default
     /// "1MiB"; minimum "4KiB", maximum "64MiB".
@@ -195,8 +196,9 @@ impl Default for SpuSettings {
             heartbeat_interval: Span(Duration::from_millis(500)),
             heartbeat_answer_wait_max: Span(Duration::from_secs(2)),
             hand_over_max: Span(Duration::from_secs(5)),
-            produce_in_flight_bytes_max: ByteSize(u64::from(BudgetLimits::NODE.bytes_max)),
-            stream_in_flight_bytes_max: ByteSize(u64::from(BudgetLimits::STREAM.bytes_max)),
+            memory: None,
+            produce_in_flight_bytes_max: None,
+            stream_in_flight_bytes_max: ByteSize(32 << 20),
             fetch_bytes_max: ByteSize(1 << 20),
             fetch_heartbeat_interval: Span(Duration::from_secs(1)),
             kafka_listen: None,
@@ -315,19 +317,20 @@ impl SpuSettings {
         })
     }
 
-    /// Memory that the node may need with these settings.
-    pub fn memory_needed(&self) -> ByteSize {
-        ByteSize(self.produce_in_flight_bytes_max.0.saturating_add(MEMORY_BASE_BYTES))
+    /// The memory of a node with these settings under these limits.
+    pub fn memory_within(&self, limits: &[Limit]) -> ByteSize {
+        let groups = limits.iter().filter(|limit| limit.of != LimitOf::Machine);
+        let given = groups.map(|limit| limit.bytes).chain(self.memory.map(|memory| memory.0)).min();
+        let default =
+            limits.iter().map(|limit| limit.bytes / 2).fold(VolumeTuning::default().memory_bytes, u64::min);
+        ByteSize(given.unwrap_or(default))
     }
 
-    /// As [`Self::doubt`], if the node may need more memory than one of these limits allows.
+    /// As [`Self::doubt`], if the node has too little memory under these limits.
     pub fn doubt_about_memory(&self, limits: &[Limit]) -> Option<String> {
-        let (limit, needed) = (limits.iter().min_by_key(|limit| limit.bytes)?, self.memory_needed());
-        (needed.0 > limit.bytes).then(|| {
-            let left = ByteSize(limit.bytes.saturating_sub(MEMORY_BASE_BYTES).max(1 << 20));
-            format!(
-                "the node may need {needed}, but there is only the {limit}: set produce_in_flight_bytes_max to at most {left}, or raise the limit"
-            )
+        let memory = self.memory_within(limits);
+        (memory.0 < MEMORY_NEEDED.0).then(|| {
+            format!("the node has {memory} of memory, but large batches need {MEMORY_NEEDED}: raise its limit, or the setting `memory`")
         })
     }
 
@@ -345,14 +348,9 @@ impl SpuSettings {
         };
         let (ms, s) = (Duration::from_millis, Duration::from_secs);
         bytes("byte_limit", self.byte_limit, 16 << 20, u64::MAX)?;
-        bytes("produce_in_flight_bytes_max", Some(self.produce_in_flight_bytes_max), 1 << 20, 2 << 30)?;
-        let node_max = self.produce_in_flight_bytes_max.0;
-        bytes(
-            "stream_in_flight_bytes_max (at most produce_in_flight_bytes_max)",
-            Some(self.stream_in_flight_bytes_max),
-            1 << 20,
-            node_max,
-        )?;
+        bytes("memory", self.memory, 64 << 20, 1 << 40)?;
+        bytes("produce_in_flight_bytes_max", self.produce_in_flight_bytes_max, 1 << 20, 2 << 30)?;
+        bytes("stream_in_flight_bytes_max", Some(self.stream_in_flight_bytes_max), 1 << 20, 2 << 30)?;
         bytes("fetch_bytes_max", Some(self.fetch_bytes_max), 4 << 10, 64 << 20)?;
         span("fetch_heartbeat_interval", self.fetch_heartbeat_interval, ms(50), s(30))?;
         need((1..=PARTITIONS_MAX).contains(&self.default_partitions), || {
@@ -427,6 +425,7 @@ impl SpuSettings {
             reserve_bytes: self.reserve.map(|reserve| reserve.0),
             retention_interval: self.retention_check_interval.0,
             dirty_bytes_max: self.dirty_bytes_max.0,
+            in_flight_bytes_max: self.produce_in_flight_bytes_max.map(|most| most.0),
             busy_poll: self.busy_poll && !self.no_busy_poll,
             scrub: ScrubSettings { interval: self.scrub_interval.0, bytes_a_second: self.scrub_rate.0 },
             ..VolumeTuning::default()
@@ -441,16 +440,8 @@ impl SpuSettings {
     }
 
     pub(super) fn sessions(&self) -> SessionSettings {
-        let bytes = |size: ByteSize| saturate::<u32>(size.0);
         SessionSettings {
-            node_budget: BudgetLimits {
-                bytes_max: bytes(self.produce_in_flight_bytes_max),
-                ..BudgetLimits::NODE
-            },
-            stream_budget: BudgetLimits {
-                bytes_max: bytes(self.stream_in_flight_bytes_max),
-                ..BudgetLimits::STREAM
-            },
+            stream_bytes_max: saturate::<usize>(self.stream_in_flight_bytes_max.0),
             fetch_bytes_max: saturate::<usize>(self.fetch_bytes_max.0),
             fetch_heartbeat: self.fetch_heartbeat_interval.0,
         }
@@ -486,7 +477,7 @@ fn need(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_host::memory::{LimitOf, Stalls};
+    use plimsoll_host::memory::Stalls;
 
     use super::*;
 
@@ -525,8 +516,8 @@ mod tests {
             ("tls_key", |s| (s.tls_ca, s.tls_cert) = (Some("a.pem".into()), Some("b.pem".into()))),
             ("tls_optional", |s| s.tls_optional = true),
             ("byte_limit", |s| s.byte_limit = Some(ByteSize(1))),
-            ("produce_in_flight_bytes_max", |s| s.produce_in_flight_bytes_max = ByteSize(1)),
-            ("produce_in_flight_bytes_max", |s| s.stream_in_flight_bytes_max = ByteSize(1 << 30)),
+            ("produce_in_flight_bytes_max", |s| s.produce_in_flight_bytes_max = Some(ByteSize(1))),
+            ("memory", |s| s.memory = Some(ByteSize(1 << 20))),
             ("fetch_bytes_max", |s| s.fetch_bytes_max = ByteSize(0)),
             ("fetch_heartbeat_interval", |s| s.fetch_heartbeat_interval = Span(Duration::ZERO)),
             ("default_partitions", |s| s.default_partitions = 0),
@@ -561,18 +552,23 @@ mod tests {
     }
 
     #[test]
-    fn buffers_must_fit_into_the_smallest_limit() {
-        let limit = |path: &str, mib: u64| Limit {
-            of: LimitOf::Group(path.into()),
-            bytes: mib << 20,
-            available: mib << 20,
-            stalls: Stalls::default(),
-        };
-        let limits = [limit("/a", 384), limit("/a/b", 300)];
-        assert_eq!(good().doubt_about_memory(&limits[..1]), None);
-        assert_eq!(good().doubt_about_memory(&[]), None);
-        let doubt = good().doubt_about_memory(&limits).expect("256 MiB and the program are too much");
-        assert!(doubt.contains("cgroup limit 300MiB of /a/b") && doubt.contains("at most 172MiB"), "{doubt}");
+    fn the_memory_is_the_smallest_of_the_setting_and_the_control_groups_or_else_a_default() {
+        let limit = |of, mib: u64| Limit { of, bytes: mib << 20, available: 0, stalls: Stalls::default() };
+        for (setting, groups, machine, expected) in [
+            (None, vec![], 8192, 1024),
+            (None, vec![], 1024, 512),
+            (None, vec![4096], 8192, 4096),
+            (None, vec![384, 300], 8192, 300),
+            (Some(2048), vec![], 3000, 2048),
+            (Some(400), vec![512], 8192, 400),
+            (Some(2048), vec![384], 8192, 384),
+        ] {
+            let groups = groups.into_iter().map(|mib| limit(LimitOf::Group("/a".into()), mib));
+            let limits: Vec<Limit> = groups.chain([limit(LimitOf::Machine, machine)]).collect();
+            let settings = SpuSettings { memory: setting.map(|mib: u64| ByteSize(mib << 20)), ..good() };
+            assert_eq!(settings.memory_within(&limits), ByteSize(expected << 20), "{limits:?}");
+            assert_eq!(settings.doubt_about_memory(&limits).is_some(), expected < 384);
+        }
     }
 
     #[test]

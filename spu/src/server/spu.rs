@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use plimsoll_host::config::ByteSize;
+use plimsoll_host::memory::limits;
 use plimsoll_host::{Health, Host, Task, with_reflection};
 use plimsoll_proto::ids::{ClusterId, SpuId};
 use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 use plimsoll_proto::v1;
 use plimsoll_storage::fs::SharedDisk;
 use plimsoll_tier::Store;
@@ -20,14 +22,14 @@ use super::error::StartError;
 use super::identity;
 use super::named_listener;
 use super::places::{Lookout, Places};
-use super::port::{MESSAGE_BYTES_MAX, Port};
+use super::port::Port;
 use super::remembered::Remembered;
 use super::settings::SpuSettings;
 use crate::control::{ControlLink, ControlSettings, Controllers};
 use crate::group::{GroupService, Groups};
 use crate::peer::PeerService;
 use crate::queue::{NewestVersion, QueueService, Queues};
-use crate::runtime::{Node, NodeHandle, NodeSettings, OpenReport};
+use crate::runtime::{Node, NodeHandle, NodeSettings, OpenReport, VolumeTuning};
 use crate::session::{SpuService, VolumesService, report_health};
 use crate::tiering::{Prepared, Tiering};
 use crate::transaction::{ProducerIds, TransactionService, Transactions};
@@ -119,7 +121,11 @@ impl Spu {
             disks: places.open.clone(),
             missing: places.missing.clone(),
             byte_limit: settings.byte_limit.map(|limit| limit.0),
-            tuning: settings.tuning().with_free_files(plimsoll_host::net::files_beside_connections()),
+            tuning: VolumeTuning {
+                memory_bytes: settings.memory_within(&limits(&host.memory.read())).0,
+                ..settings.tuning()
+            }
+            .with_free_files(plimsoll_host::net::files_beside_connections()),
         };
         let (node, report) = Node::open(host.clone(), node_settings).await?;
         let tiering = Prepared::new(&node, store);
@@ -163,9 +169,7 @@ impl Spu {
                     .max_decoding_message_size(MESSAGE_BYTES_MAX),
             )
             .add_service(
-                v1::spu_server::SpuServer::new(service.clone())
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .accept_compressed(CompressionEncoding::Gzip),
+                v1::spu_server::SpuServer::new(service.clone()).accept_compressed(CompressionEncoding::Gzip),
             )
             .add_service(
                 v1::volumes_server::VolumesServer::new(volumes).accept_compressed(CompressionEncoding::Gzip),

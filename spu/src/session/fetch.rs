@@ -183,7 +183,7 @@ impl Session {
         let Self { host, node, inbound, stopping, input, .. } = self;
         let heartbeat = self.heartbeat;
         let to_read = position.credit.to_read();
-        let bytes_max = self.bytes_max / node.memory_weight();
+        let bytes_max = self.bytes_max;
         let bytes_max = allowance.as_ref().map_or(bytes_max, |limit| limit.bytes_per_s().min(bytes_max));
         let debt = allowance.map_or(Duration::ZERO, |limit| limit.debt());
         let job = FetchJob {
@@ -292,5 +292,6 @@ async fn ends(node: &NodeHandle, position: &Position) -> Result<Fetched, ErrorDe
             FetchFrom::Latest => offset(latest),
         },
         leader_epoch: plimsoll_proto::ids::LeaderEpoch(ends.leader_epoch),
+        lacking_bytes: 0,
     })
 }

@@ -9,7 +9,6 @@ use plimsoll_proto::mirror::PARTS_MAX;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tonic::{Request, Response, Status};
 
-use super::budget::Budget;
 use super::request;
 use crate::runtime::{ListOffsetsJob, NodeHandle, ProduceJob, ProduceResult};
 
@@ -20,8 +19,6 @@ const AT_ONCE: usize = 128;
 /// Serves `plimsoll.v1.MirrorLog`.
 pub(crate) struct MirrorService {
     pub(super) node: NodeHandle,
-    /// The budget of all producers.
-    pub(super) budget: Budget,
 }
 
 impl MirrorService {
@@ -37,8 +34,10 @@ impl MirrorService {
             return self.ends(partition, part.leader_epoch).await;
         }
         let leader_epoch = LeaderEpoch(part.leader_epoch);
+        let content = node.admit_content(&part.batches).await;
         let batch = CheckedBatch::of_mirror(part.batches, leader_epoch, part.source_epoch)
             .map_err(|error| ErrorDetail::not_written(Reason::CorruptBatch, error.to_string()))?;
+        drop(content);
         let log_end =
             batch.mirrored().and_then(|it| it.headers.last()).map_or(0, |last| last.end_offset().get());
         let job = ProduceJob {
@@ -105,7 +104,7 @@ impl v1::mirror_log_server::MirrorLog for MirrorService {
             return Err(request::invalid(format!("a request has at most {PARTS_MAX} parts")).into());
         }
         let bytes: usize = parts.iter().map(|part| part.batches.len()).sum();
-        let _share = self.budget.try_take(bytes * self.node.memory_weight()).ok_or_else(|| {
+        let _share = self.node.memory().requests.try_take(bytes).ok_or_else(|| {
             ErrorDetail::not_written(
                 Reason::MemoryPressure,
                 "too many bytes of producers are in flight on this node",

@@ -5,7 +5,6 @@
 //!
 //! Start at [`SpuService`].
 
-mod budget;
 mod credit;
 mod fetch;
 mod health;
@@ -19,7 +18,6 @@ mod throttle;
 mod trim;
 mod volumes;
 
-pub use budget::{Budget, BudgetLimits};
 pub use health::{FETCH_SERVICE, PRODUCE_SERVICE, report_health};
 pub use service::{SessionSettings, SpuService};
 pub use volumes::VolumesService;

@@ -12,9 +12,10 @@ use std::task::{Context, Poll};
 
 use futures::StreamExt as _;
 use futures::stream::{FuturesUnordered, Stream};
+use plimsoll_host::memory::{MemoryPart, SMALL_BYTES, Share};
 use plimsoll_host::net::framed::Messages;
 use plimsoll_host::{Clock, Host, Task, TaskGroup};
-use plimsoll_proto::batch::{CheckedBatch, TopicRules};
+use plimsoll_proto::batch::TopicRules;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::quota::Direction;
@@ -24,7 +25,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
-use super::budget::{Budget, BudgetLimits, Share};
 use super::request;
 use super::slowed::{Slowed, named};
 use super::throttle::{PAUSE_MAX, Throttle};
@@ -32,8 +32,10 @@ use crate::migration;
 use crate::room::ClientNames;
 use crate::runtime::{Allowance, AllowedTopics, NodeHandle, ProduceJob, ProduceResult};
 
-/// Pause after which a producer may retry a batch for which the node had no memory.
-const MEMORY_RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Most requests in flight on one stream.
+const REQUESTS_MAX: usize = 1024;
+/// Memory of a request in flight, beside its batch.
+const REQUEST_BYTES: usize = 1024;
 
 /// Opens a produce stream.
 pub(super) fn open(
@@ -41,22 +43,18 @@ pub(super) fn open(
     task_group: TaskGroup,
     node: NodeHandle,
     allowed: AllowedTopics,
-    node_budget: Budget,
-    stream_limits: BudgetLimits,
+    bytes_max: usize,
     stopping: watch::Receiver<bool>,
     inbound: Messages<v1::ProduceRequest>,
 ) -> Answers {
-    let waiting_max = saturate::<usize>(stream_limits.requests_max).max(1);
-    let (out, read) = mpsc::channel(waiting_max);
-    let stream_budget = Budget::new(stream_limits);
-    let slowed = Slowed::new(saturate::<usize>(stream_limits.bytes_max));
+    let (out, read) = mpsc::channel(REQUESTS_MAX);
+    let slowed = Slowed::new(bytes_max);
     let reader = Reader {
         task_group: task_group.clone(),
         clock: host.clock.clone(),
         node: node.clone(),
         allowed,
-        node_budget,
-        stream_budget,
+        in_flight: MemoryPart::new(bytes_max),
         slowed,
         throttle: Throttle::default(),
         names: ClientNames::default(),
@@ -77,8 +75,8 @@ struct Reader {
     task_group: TaskGroup,
     node: NodeHandle,
     allowed: AllowedTopics,
-    node_budget: Budget,
-    stream_budget: Budget,
+    /// At this limit the node reads no further from the stream, so that one stalled partition does not stop all others.
+    in_flight: MemoryPart,
     slowed: Slowed,
     throttle: Throttle,
     names: ClientNames,
@@ -109,7 +107,10 @@ impl Reader {
     }
 
     /// Takes a request now, unless it has to wait for an earlier one.
-    async fn offer(&mut self, request: v1::ProduceRequest) {
+    async fn offer(&mut self, mut request: v1::ProduceRequest) {
+        if !self.slowed.is_empty() {
+            request.batch = self.node.memory().requests.hold(request.batch);
+        }
         if let Some(request) = self.slowed.pass(request) {
             let waiting = self.take(request).await;
             drop(self.out.send(Read::Request(waiting)).await);
@@ -119,14 +120,21 @@ impl Reader {
     /// Checks one request and queues it. Returns once the request has its place in the order.
     async fn take(&mut self, request: v1::ProduceRequest) -> Waiting {
         let mut rules = self.rules(&request);
-        let is_alone = self.stream_budget.is_unused();
+        let is_alone = self.in_flight.used() == 0;
         let checked = is_alone.then(|| migration::check_if_quick(&request.batch, rules)).flatten();
         let is_light = checked.is_some();
         if !is_light {
             self.task_group.migrate_back().await;
         }
-        let bytes = request.batch.len().saturating_mul(self.node.memory_weight());
-        let stream_share = self.stream_budget.take(bytes).await;
+        let bytes = request.batch.len();
+        let stream_share = self.in_flight.take(bytes.max(self.in_flight.size() / REQUESTS_MAX)).await;
+        let requests = &self.node.memory().requests;
+        // A large request has waited for its memory while it arrived.
+        let node_share = if bytes + REQUEST_BYTES > SMALL_BYTES {
+            requests.count(bytes)
+        } else {
+            requests.take(bytes + REQUEST_BYTES).await
+        };
         if !is_light {
             // The wait for the budget may have been long.
             rules = self.rules(&request);
@@ -138,18 +146,8 @@ impl Reader {
             pause: Duration::ZERO,
             answer: Due::Now(None),
             _stream_share: stream_share,
-            _node_share: self.node_budget.try_take(bytes),
+            _node_share: node_share,
         };
-        if waiting._node_share.is_none() {
-            let detail = ErrorDetail::not_written(
-                Reason::MemoryPressure,
-                "too many bytes of produce requests are in flight on this node",
-            )
-            .retry_after(MEMORY_RETRY_AFTER);
-            self.node.refused_produce(&detail);
-            waiting.answer = Due::Now(Some(Box::new(detail)));
-            return waiting;
-        }
         let allowed = match TopicId::from_slice(&request.topic_id) {
             Ok(topic_id) => self.allowed.check(topic_id),
             // The next check refuses it.
@@ -159,8 +157,12 @@ impl Reader {
         let partition = named(&request);
         let allowed = allowed.and_then(|()| self.charge(&request, &mut waiting.pause));
         let client = self.names.of(self.allowed.caller().name(), &request.client_id, self.allowed.address());
-        let check = |batch| checked.unwrap_or_else(|| CheckedBatch::for_topic(batch, rules));
-        match allowed.and_then(|()| request::produce(request, check)) {
+        let checked = match (allowed, checked) {
+            (Err(detail), _) => Err(detail),
+            (Ok(()), Some(checked)) => Ok(checked),
+            (Ok(()), None) => Ok(self.node.check(&request.batch, rules).await),
+        };
+        match checked.and_then(|checked| request::produce(request, |_| checked)) {
             Ok(job) => {
                 waiting.partition = Some(job.partition);
                 if is_light {
@@ -209,7 +211,7 @@ struct Waiting {
     pause: Duration,
     answer: Due,
     _stream_share: Share,
-    _node_share: Option<Share>,
+    _node_share: Share,
 }
 
 enum Due {

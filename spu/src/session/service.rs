@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use plimsoll_host::net::framed::Messages;
+use futures::{StreamExt as _, stream};
+use plimsoll_host::memory::MemoryParts;
+use plimsoll_host::net::framed::{Messages, grpc};
 use plimsoll_host::{Host, Permit, TaskGroup};
+use plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 use plimsoll_proto::v1::{self, Operation};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::budget::{Budget, BudgetLimits};
 use super::mirror::MirrorService;
 use super::{fetch, produce, request, trim};
 use crate::runtime::{AllowedTopics, NodeHandle};
@@ -16,10 +18,8 @@ use crate::runtime::{AllowedTopics, NodeHandle};
 /// Limits of produce and fetch streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionSettings {
-    /// Limits of the produce in flight in the node.
-    pub node_budget: BudgetLimits,
-    /// Limits of the produce in flight on one stream.
-    pub stream_budget: BudgetLimits,
+    /// Most bytes of produce requests in flight on one stream, if the node has the memory. Default 32 MiB.
+    pub stream_bytes_max: usize,
     /// Largest size of the batches in one message of a fetch stream, in bytes. Default 1 MiB.
     pub fetch_bytes_max: usize,
     /// Pause after which a fetch stream without new records sends an empty message. Default 1 s.
@@ -28,12 +28,7 @@ pub struct SessionSettings {
 
 impl Default for SessionSettings {
     fn default() -> Self {
-        Self {
-            node_budget: BudgetLimits::NODE,
-            stream_budget: BudgetLimits::STREAM,
-            fetch_bytes_max: 1 << 20,
-            fetch_heartbeat: Duration::from_secs(1),
-        }
+        Self { stream_bytes_max: 32 << 20, fetch_bytes_max: 1 << 20, fetch_heartbeat: Duration::from_secs(1) }
     }
 }
 
@@ -43,7 +38,6 @@ pub struct SpuService {
     host: Host,
     node: NodeHandle,
     settings: SessionSettings,
-    budget: Budget,
     stopping: watch::Receiver<bool>,
 }
 
@@ -55,11 +49,15 @@ impl SpuService {
         settings: SessionSettings,
         stopping: watch::Receiver<bool>,
     ) -> Self {
-        Self { host, node, budget: Budget::new(settings.node_budget), settings, stopping }
+        Self { host, node, settings, stopping }
     }
 
     pub(crate) fn for_mirrors(&self) -> MirrorService {
-        MirrorService { node: self.node.clone(), budget: self.budget.clone() }
+        MirrorService { node: self.node.clone() }
+    }
+
+    pub(crate) fn memory(&self) -> &MemoryParts {
+        self.node.memory()
     }
 
     /// Serves a produce stream, whichever kind of connection carries it.
@@ -76,8 +74,7 @@ impl SpuService {
             task_group,
             self.node.clone(),
             AllowedTopics::new(self.node.clone(), permit, Operation::Produce),
-            self.budget.clone(),
-            self.settings.stream_budget,
+            self.settings.stream_bytes_max.min(self.memory().connection_bytes_max),
             self.stopping.clone(),
             requests,
         )
@@ -112,7 +109,9 @@ impl v1::spu_server::Spu for SpuService {
         request: Request<Streaming<v1::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let permit = Permit::of(&request)?;
-        Ok(Response::new(self.open_produce(TaskGroup::default(), permit, Box::pin(request.into_inner()))))
+        let requests =
+            grpc::requests(request.extensions(), self.memory().requests.clone(), MESSAGE_BYTES_MAX);
+        Ok(Response::new(self.open_produce(TaskGroup::default(), permit, requests)))
     }
 
     type FetchStream = Messages<v1::FetchResponse>;
@@ -122,7 +121,8 @@ impl v1::spu_server::Spu for SpuService {
         request: Request<Streaming<v1::FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
         let permit = Permit::of(&request)?;
-        Ok(Response::new(self.open_fetch(TaskGroup::default(), permit, Box::pin(request.into_inner()))))
+        let answers = self.open_fetch(TaskGroup::default(), permit, Box::pin(request.into_inner()));
+        Ok(grpc::respond(stream::empty().boxed(), &self.host.tasks, self.memory().answers.clone(), answers))
     }
 
     async fn list_offsets(

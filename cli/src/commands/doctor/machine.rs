@@ -2,7 +2,7 @@
 
 use plimsoll_host::Memory;
 use plimsoll_host::config::ByteSize;
-use plimsoll_host::memory::{Assessment, Judge, Limit, MemoryLevel, limits};
+use plimsoll_host::memory::{Assessment, Judge, Limit, MemoryLevel, MemoryParts, limits};
 use plimsoll_spu::SpuSettings;
 
 use super::{Check, zones};
@@ -15,14 +15,15 @@ pub(super) fn checks(host_memory: &Memory) -> Vec<Check> {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let limits = limits(&host_memory.read());
     // In a container, a server and this command have the same environment.
-    let in_flight = std::env::var("PLIMSOLL_PRODUCE_IN_FLIGHT_BYTES_MAX").ok();
-    let mut settings = SpuSettings::default();
-    if let Some(told) = in_flight.and_then(|text| text.parse().ok()) {
-        settings.produce_in_flight_bytes_max = told;
-    }
+    let size = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    let settings = SpuSettings {
+        memory: size("PLIMSOLL_MEMORY"),
+        produce_in_flight_bytes_max: size("PLIMSOLL_PRODUCE_IN_FLIGHT_BYTES_MAX"),
+        ..SpuSettings::default()
+    };
     let clock = read("/sys/devices/system/clocksource/clocksource0/current_clocksource");
     let mut checks = vec![memory(&Judge::default().judge(&limits, std::time::Duration::ZERO))];
-    checks.extend(buffers(&limits, &settings));
+    checks.push(buffers(&limits, &settings));
     checks.push(zones::check(&read("/proc/zoneinfo")));
     checks.push(swap(&read("/proc/swaps")));
     checks.push(clock_source(clock.trim()));
@@ -42,15 +43,21 @@ fn memory(found: &Assessment) -> Check {
     Check::warn(name, format!("{}: {text}", found.level), remedy)
 }
 
-/// Compares the buffers of a storage node with the smallest limit.
-fn buffers(limits: &[Limit], settings: &SpuSettings) -> Option<Check> {
+/// Shows how a storage node here would divide its memory.
+fn buffers(limits: &[Limit], settings: &SpuSettings) -> Check {
     let name = "buffers of a storage node";
-    let limit = limits.iter().min_by_key(|limit| limit.bytes)?;
-    let found = format!("up to {}, {limit}", settings.memory_needed());
-    Some(match settings.doubt_about_memory(limits) {
+    let memory = settings.memory_within(limits);
+    let parts = MemoryParts::of(memory.0, settings.produce_in_flight_bytes_max.map(|most| most.0));
+    let sizes = parts.named().map(|(name, part)| format!("{name} {}", ByteSize(part.size() as u64)));
+    let found = format!(
+        "{memory} for batches of up to {}: {}",
+        ByteSize(parts.batch_bytes_max as u64),
+        sizes.join(", ")
+    );
+    match settings.doubt_about_memory(limits) {
         None => Check::pass(name, found),
-        Some(_) => Check::warn(name, found, "lower produce_in_flight_bytes_max, or raise the limit"),
-    })
+        Some(doubt) => Check::warn(name, found, doubt),
+    }
 }
 
 /// `swaps` is `/proc/swaps`: a line of headings, then one line for each area, with sizes in KiB.
@@ -127,14 +134,11 @@ mod tests {
             available: 0,
             stalls: Stalls::default(),
         };
-        for (limits, result) in [
-            (vec![limit(8192)], Some(Result::Pass)),
-            (vec![limit(8192), limit(300)], Some(Result::Warn)),
-            (vec![], None),
-        ] {
-            let check = buffers(&limits, &SpuSettings::default());
-            assert_eq!(check.map(|check| check.result), result, "{limits:?}");
-        }
+        let check = buffers(&[limit(8192), limit(384)], &SpuSettings::default());
+        let parts = "connections 12MiB, requests 72MiB, decompression 72MiB, answers 48MiB, replication 36MiB, producers 48MiB";
+        assert_eq!(check.found, format!("384MiB for batches of up to 24MiB: {parts}"));
+        assert_eq!(check.result, Result::Pass);
+        assert_eq!(buffers(&[limit(300)], &SpuSettings::default()).result, Result::Warn);
     }
 
     #[test]

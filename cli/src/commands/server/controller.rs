@@ -543,7 +543,7 @@ fn member(text: &str, only: bool, own: ControllerId) -> Result<(ControllerId, St
 
 pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     args.log.init()?;
-    let _trimming = super::heap::keep_trimming(host);
+    let _trimming = super::heap::keep_trimming(host, 0);
     let mut signals = Signals::install()?;
     let file: ControllerFile = args.keys.settings()?;
     let mut plan = file.plan()?;

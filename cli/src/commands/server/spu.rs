@@ -177,17 +177,19 @@ const KEYS: &[Key] = &[
         "100ms; at most 9s",
         "Longest time that a stopping node takes to hand over its leaderships",
     ),
+    key("memory", Kind::Size, "64MiB", "Memory that the node divides into fixed parts; a lower limit of its control group wins")
+        .absent("the limit of its control group; without one 1GiB, or half of a smaller machine"),
     key(
         "produce_in_flight_bytes_max",
         Kind::Size,
         "1MiB; at most 2GiB",
-        "Most bytes of produce requests in flight on the node; more is refused with MEMORY_PRESSURE",
-    ),
+        "Lowers the bytes of requests in flight on the node; further requests wait",
+    ).absent("its part of the memory"),
     key(
         "stream_in_flight_bytes_max",
         Kind::Size,
-        "1MiB; at most produce_in_flight_bytes_max",
-        "Most bytes of produce requests in flight on one stream; at the limit the node stops reading from it",
+        "1MiB; at most 2GiB",
+        "Most bytes of produce requests in flight on one stream, and at most 1/32 of the memory; at the limit the node stops reading from it",
     ),
     key(
         "fetch_bytes_max",
@@ -257,8 +259,7 @@ pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
     let mut signals = Signals::install()?;
     let settings: SpuSettings = args.keys.settings()?;
     settings.validate()?;
-    let memory = settings.doubt_about_memory(&limits(&host.memory.read()));
-    settings.doubt().into_iter().chain(memory).for_each(|doubt| tracing::warn!("{doubt}"));
+    settings.doubt().into_iter().for_each(|doubt| tracing::warn!("{doubt}"));
     let host = &secured(
         host,
         settings.tls(),
@@ -297,6 +298,9 @@ pub(super) async fn serve(
     mut prepare: impl AsyncFnMut(&SpuSettings),
 ) -> Outcome {
     let Process { signals, endpoint, listen_flag } = process;
+    let limits = limits(&host.memory.read());
+    settings.doubt_about_memory(&limits).into_iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    let _trimming = super::heap::keep_trimming(host, settings.memory_within(&limits).0);
     endpoint.spu(None);
     // Growing pauses: a disk that comes and goes must not keep the other disks from serving.
     let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(300), &host.random);

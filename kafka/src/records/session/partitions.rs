@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use plimsoll_host::memory::Share;
 use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
@@ -13,7 +14,6 @@ use plimsoll_spu::runtime::Subscription;
 use uuid::Uuid;
 
 use crate::broker::Broker;
-use crate::limits::{Share, shrink};
 use crate::records::find_readable;
 use crate::topic_ids;
 use crate::wire::TopicRef;
@@ -47,6 +47,7 @@ struct Entry {
     told: Option<(i64, i64)>,
     /// Partitions are read in this order. One that has given records goes to the end, so that all get their turn.
     turn: u64,
+    _memory: Share,
 }
 
 /// The records that a read has found, compared with those that the client waits for.
@@ -71,7 +72,6 @@ pub(super) struct Partitions {
     subscription: Subscription,
     turns: u64,
     reads_committed: bool,
-    memory: Option<Share>,
 }
 
 impl Partitions {
@@ -88,14 +88,12 @@ impl Partitions {
             for asked in &topic.partitions {
                 let key = (name.clone(), asked.partition);
                 if !self.entries.contains_key(&key) {
-                    let Some(more) = broker.sessions.try_take(PARTITION_BYTES + topic.topic.len()) else {
+                    let Some(memory) =
+                        broker.node.memory().connections.try_take(PARTITION_BYTES + topic.topic.len())
+                    else {
                         return false;
                     };
-                    match &mut self.memory {
-                        Some(memory) => memory.merge(more),
-                        None => self.memory = Some(more),
-                    }
-                    added.extend(self.add(image, &key));
+                    added.extend(self.add(image, &key, memory));
                 }
                 let entry = self.entries.get_mut(&key).expect("it was there, or was just added");
                 // The client has all that it was told of, and the subscription reports each later change.
@@ -118,10 +116,11 @@ impl Partitions {
         self.subscription.change(&broker.node, &added, &removed)
     }
 
-    fn add(&mut self, image: &MetadataImage, key: &Key) -> Option<PartitionId> {
+    fn add(&mut self, image: &MetadataImage, key: &Key, _memory: Share) -> Option<PartitionId> {
         let id = look_up(image, key);
         self.turns += 1;
-        let entry = Entry { offset: 0, leader_epoch: -1, bytes_max: 0, id, told: None, turn: self.turns };
+        let entry =
+            Entry { offset: 0, leader_epoch: -1, bytes_max: 0, id, told: None, turn: self.turns, _memory };
         self.entries.insert(key.clone(), entry);
         self.keys.insert(id?, key.clone());
         id
@@ -130,9 +129,6 @@ impl Partitions {
     fn forget(&mut self, key: &Key) -> Option<PartitionId> {
         let entry = self.entries.remove(key)?;
         self.due.remove(key);
-        if let Some(memory) = &mut self.memory {
-            shrink(memory, memory.num_permits().saturating_sub(PARTITION_BYTES + key.0.name.len()));
-        }
         entry.id.inspect(|id| drop(self.keys.remove(id)))
     }
 

@@ -5,6 +5,7 @@
 pub(crate) mod access;
 mod actions;
 mod cleanings_seen;
+mod content;
 pub(crate) mod control;
 pub(crate) mod follower_session;
 pub(crate) mod led;
@@ -29,7 +30,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use plimsoll_host::memory::MemoryLevel;
+use plimsoll_host::memory::MemoryParts;
 use plimsoll_host::{Clock, Host, MigrationTarget};
 use plimsoll_proto::batch::TopicRules;
 use plimsoll_proto::disk::DiskLevel;
@@ -54,7 +55,10 @@ use super::messages::view::VolumeView;
 use super::messages::work::{Deletion, Work};
 use super::meter::timeline::Timeline;
 use super::refusal;
-use super::request::{ControlRequest, FetchJob, Fetched, ListOffsetsJob, ProduceJob, ProduceResult};
+use super::request::{
+    ControlRequest, FetchFrom, FetchJob, Fetched, ListOffsetsJob, ProduceJob, ProduceResult,
+};
+use super::shared::memory::SHRUNK_BYTES;
 use super::shared::missing::MissingVolume;
 use super::shared::{Routes, Shared};
 
@@ -217,7 +221,8 @@ impl NodeHandle {
     }
 
     /// Reads committed records. If there are none, waits up to `wait_max` for the first one. Records in the
-    /// object store count as none until they are [downloaded](Fetched::awaits_download). Cancel safe.
+    /// object store count as none until they are [downloaded](Fetched::awaits_download), and so do records that wait for
+    /// memory. The batches hold their memory until they are dropped. Cancel safe.
     ///
     /// # Errors
     /// [`ErrorDetail`]; the session ends the stream with it.
@@ -249,13 +254,39 @@ impl NodeHandle {
 
     async fn read(&self, job: FetchJob) -> Result<Fetched, ErrorDetail> {
         let deadline = self.clock().now() + job.wait_max;
-        let worker = self.worker_of(&job.partition)?;
-        let (reply, answer) = oneshot::channel();
-        let fetched = self.ask(worker, Work::Fetch { job, deadline, reply }, answer, job.wait_max).await??;
-        if !fetched.awaits_download(job.read_committed) {
+        let fetched = self.read_once(job, false, deadline).await?;
+        if fetched.lacking_bytes == 0 || job.wait_max.is_zero() {
             return Ok(fetched);
         }
-        Box::pin(self.remote().complete(job, fetched, deadline)).await
+        let left = deadline.saturating_sub(self.clock().now());
+        let memory = Box::pin(self.clock().timeout(left, self.memory().answers.take(fetched.lacking_bytes)));
+        let Ok(_admitted) = memory.await else { return Ok(fetched) };
+        let from =
+            if job.from == FetchFrom::Latest { FetchFrom::Offset(fetched.next_offset) } else { job.from };
+        let shrunk = FetchJob { from, bytes_max: job.bytes_max.min(SHRUNK_BYTES), ..job };
+        Box::pin(self.read_once(shrunk, true, deadline)).await
+    }
+
+    async fn read_once(
+        &self,
+        job: FetchJob,
+        is_admitted: bool,
+        deadline: Duration,
+    ) -> Result<Fetched, ErrorDetail> {
+        let worker = self.worker_of(&job.partition)?;
+        let (reply, answer) = oneshot::channel();
+        let work = Work::Fetch { job, is_admitted, deadline, reply };
+        let fetched = self.ask(worker, work, answer, job.wait_max).await??;
+        if fetched.lacking_bytes > 0 || !fetched.awaits_download(job.read_committed) {
+            return Ok(fetched);
+        }
+        let downloaded = Box::pin(self.remote().complete(job, fetched.clone(), deadline)).await?;
+        let answers = &self.memory().answers;
+        let bytes = downloaded.batches.len();
+        if !is_admitted && answers.try_take(bytes).is_none() {
+            return Ok(Fetched { lacking_bytes: bytes, ..fetched });
+        }
+        Ok(Fetched { batches: answers.hold(downloaded.batches), ..downloaded })
     }
 
     /// Returns the ends of a partition. Cancel safe.
@@ -458,10 +489,9 @@ impl NodeHandle {
         self.shared().time.borrow().guess(self.clock().now(), self.clock().wall_ms())
     }
 
-    /// Number of bytes that each byte of a request counts in a budget. It is 2 while memory is short, which
-    /// halves all budgets without a change of their size.
-    pub fn memory_weight(&self) -> usize {
-        if self.shared().memory.borrow().level > MemoryLevel::Ok { 2 } else { 1 }
+    /// The parts of the node's memory, from which all protocols take.
+    pub fn memory(&self) -> &MemoryParts {
+        &self.shared().parts
     }
 
     /// Returns the reasons why this node is not ready; none if it is.

@@ -112,12 +112,15 @@ impl Intake<'_> {
         let now = self.node.clock().now();
         let slow = refused.is_none() && (worker.view.borrow().gate == Gate::Slow || self.may_wait(&job));
         let (admitted, let_in) = slow.then(oneshot::channel).unzip();
-        let Ok(_expansion) = self.node.shared().expansion.count(&job.batch) else {
+        // Sessions count a batch as it was sent. A topic without compression can make it a thousand times as large.
+        let added = job.batch.added_bytes();
+        let _expansion = if added > 0 { self.node.memory().requests.try_take(added) } else { None };
+        if added > 0 && _expansion.is_none() {
             let detail = refusal::busy("bytes of decompressed batches wait for their append");
             worker.activity.meter().refused.count(&detail);
             drop(reply.send(ProduceResult::Error(detail)));
             return None;
-        };
+        }
         let queued = QueuedProduce {
             deadline: now + job.timeout,
             asked_at: now,

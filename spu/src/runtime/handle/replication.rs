@@ -16,6 +16,7 @@ use crate::runtime::convert::partition_of;
 use crate::runtime::messages::work::{Announced, FollowerPosition, ReplicateWork, Work};
 use crate::runtime::refusal;
 use crate::runtime::request::Following;
+use crate::runtime::shared::memory::SHRUNK_BYTES;
 
 /// Longest wait for data that a follower may ask for.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -86,6 +87,11 @@ impl<'a> ReplicationHandle<'a> {
         }
         response.partitions.extend(round.end());
         leave_out(&mut response.partitions, request.fetch_id);
+        for answer in &mut response.partitions {
+            if let Some(replica_batches::Result::Batches(batches)) = &mut answer.result {
+                *batches = self.node.memory().replication.hold(std::mem::take(batches));
+            }
+        }
         response
     }
 
@@ -131,7 +137,8 @@ impl<'a> ReplicationHandle<'a> {
         }
         let mut is_ready = !answers.is_empty();
         let volumes = by_volume.len().max(1);
-        let bytes_max = saturate::<usize>(request.bytes_max).min(BYTES_MAX) / volumes;
+        let most = if self.node.memory().replication.has_room() { BYTES_MAX } else { SHRUNK_BYTES };
+        let bytes_max = saturate::<usize>(request.bytes_max).min(most) / volumes;
         let (watcher, has_kept) = (round.watcher(), round.has_kept());
         let asked = by_volume.into_iter().filter_map(|(volume, positions)| {
             let worker = self.node.workers().get(&volume)?;

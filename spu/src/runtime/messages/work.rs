@@ -36,7 +36,7 @@ pub(crate) struct QueuedProduce {
     pub(crate) refused: Option<Box<v1::ErrorDetail>>,
     pub(crate) reply: oneshot::Sender<ProduceResult>,
     /// Counts the bytes that another compression has added to the batch.
-    pub(crate) _expansion: Option<tokio::sync::OwnedSemaphorePermit>,
+    pub(crate) _expansion: Option<plimsoll_host::memory::Share>,
 }
 
 /// All other requests to a worker.
@@ -44,6 +44,8 @@ pub(crate) struct QueuedProduce {
 pub(crate) enum Work {
     Fetch {
         job: FetchJob,
+        /// True if the caller has waited for the memory of the answer, and holds it.
+        is_admitted: bool,
         deadline: Duration,
         reply: oneshot::Sender<Result<Fetched, v1::ErrorDetail>>,
     },
@@ -52,11 +54,7 @@ pub(crate) enum Work {
         reply: oneshot::Sender<Result<v1::ListOffsetsResponse, v1::ErrorDetail>>,
     },
     /// Changes the partitions of whose changes a consumer is told.
-    Subscribe {
-        watcher: Weak<Watcher>,
-        added: Vec<PartitionId>,
-        removed: Vec<PartitionId>,
-    },
+    Subscribe { watcher: Weak<Watcher>, added: Vec<PartitionId>, removed: Vec<PartitionId> },
     /// Finds the end of the records of a leader epoch, if the log remembers it.
     EpochEnd {
         partition: PartitionId,
@@ -72,11 +70,7 @@ pub(crate) enum Work {
     /// Ends a transaction in a partition that this node leads.
     Marker(MarkerWork),
     /// Asks for the producers of a partition. This node must lead it, unless any replica may answer.
-    Producers {
-        partition: PartitionId,
-        any_replica: bool,
-        reply: Reply<Vec<KnownProducer>>,
-    },
+    Producers { partition: PartitionId, any_replica: bool, reply: Reply<Vec<KnownProducer>> },
     /// A follower fetches from replicas that this node leads.
     Replicate(ReplicateWork),
     /// A controller is about to move leaderships of this volume.
@@ -89,10 +83,7 @@ pub(crate) enum Work {
         reply: oneshot::Sender<Vec<v1::ReplicaPosition>>,
     },
     /// Asks for the state of one replica. The answer is `None` if the volume does not hold it.
-    ReplicaState {
-        partition: PartitionId,
-        reply: oneshot::Sender<Option<v1::StandingResponse>>,
-    },
+    ReplicaState { partition: PartitionId, reply: oneshot::Sender<Option<v1::StandingResponse>> },
     /// Brings the answers of `leader` to the positions `asked`.
     Replicated {
         leader: SpuId,
@@ -101,15 +92,9 @@ pub(crate) enum Work {
         reply: oneshot::Sender<()>,
     },
     /// Asks for records that a replica lacks, and for the nodes that may have them.
-    Lacking {
-        reply: oneshot::Sender<Option<Lacking>>,
-    },
+    Lacking { reply: oneshot::Sender<Option<Lacking>> },
     /// Brings the answer of the other copies.
-    RepairAnswer {
-        lacking: Lacking,
-        found: RepairAnswer,
-        reply: oneshot::Sender<()>,
-    },
+    RepairAnswer { lacking: Lacking, found: RepairAnswer, reply: oneshot::Sender<()> },
     /// Another copy lacks records that this one may have.
     ReadCopy {
         partition: PartitionId,
@@ -120,10 +105,7 @@ pub(crate) enum Work {
     /// A question or finding of the scrub.
     Scrub(ScrubRequest),
     /// Asks for the state of a led partition, for its next upload.
-    UploadState {
-        partition: PartitionId,
-        reply: oneshot::Sender<Option<plimsoll_tier::Local>>,
-    },
+    UploadState { partition: PartitionId, reply: oneshot::Sender<Option<plimsoll_tier::Local>> },
     /// Reads records of a led partition for their upload.
     ReadUpload {
         partition: PartitionId,
@@ -140,22 +122,13 @@ pub(crate) enum Work {
     /// An order of an operator.
     Order(Order),
     /// The node is about to ask for a registration.
-    RunAnnounced {
-        nonce: plimsoll_storage::volume::RunNonce,
-        reply: oneshot::Sender<()>,
-    },
+    RunAnnounced { nonce: plimsoll_storage::volume::RunNonce, reply: oneshot::Sender<()> },
     /// Replies when the directory has stored the registration.
-    RunStored {
-        reply: oneshot::Sender<()>,
-    },
+    RunStored { reply: oneshot::Sender<()> },
     /// The node is about to tell the controllers how much its logs hold.
-    Report {
-        reply: oneshot::Sender<()>,
-    },
+    Report { reply: oneshot::Sender<()> },
     /// The registration was accepted. If `is_old` is true, the directory is an older copy of itself.
-    RunAccepted {
-        nonce: plimsoll_storage::volume::RunNonce,
-    },
+    RunAccepted { nonce: plimsoll_storage::volume::RunNonce },
     /// Changes an offset store that this node leads. Acknowledged like a produce with acks=all.
     StoreOffsets(StoreOffsets),
     /// Reads an offset store that this node leads. A second answer comes when everything in it is committed.
@@ -163,9 +136,7 @@ pub(crate) enum Work {
     /// The result of a job of the volume.
     JobDone(Box<JobDone>),
     /// The worker syncs, marks the stop as clean, and ends.
-    Stop {
-        reply: oneshot::Sender<()>,
-    },
+    Stop { reply: oneshot::Sender<()> },
 }
 
 /// State of a client's order to delete records.

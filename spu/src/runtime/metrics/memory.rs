@@ -2,6 +2,7 @@
 
 use plimsoll_host::memory::MemoryLevel;
 use plimsoll_host::metrics::{Family, Sheet, gauge};
+use plimsoll_proto::numbers::saturate;
 
 use crate::runtime::handle::NodeHandle;
 
@@ -11,7 +12,7 @@ const LIMIT: &[&str] = &["spu", "limit"];
 const LEVEL: Family = gauge(
     "plimsoll_memory_level",
     SPU,
-    "0 ok, 1 pressure (buffers are halved), 2 critical (new records are refused).",
+    "0 ok, 1 pressure (the page cache forgets old records), 2 critical (new records are refused).",
 );
 const AVAILABLE: Family = gauge(
     "plimsoll_memory_available_bytes",
@@ -19,6 +20,10 @@ const AVAILABLE: Family = gauge(
     "Bytes left below the tightest limit: the memory of the machine, or a control group by its path.",
 );
 const BYTES: Family = gauge("plimsoll_memory_limit_bytes", LIMIT, "Size of that limit.");
+const PART: &[&str] = &["spu", "part"];
+const PART_BYTES: Family = gauge("plimsoll_memory_part_bytes", PART, "Size of a part of the node's memory.");
+const PART_USED: Family =
+    gauge("plimsoll_memory_part_used_bytes", PART, "Bytes of that part that are in use.");
 const UNWRITTEN: Family = gauge(
     "plimsoll_memory_unwritten_bytes",
     &["spu", "volume"],
@@ -39,6 +44,13 @@ pub(super) fn write(sheet: &mut Sheet<'_>, node: &NodeHandle, spu: &str) {
     });
     sheet.family(&BYTES, |rows| {
         limit.into_iter().for_each(|limit| rows.add(&[spu, limit.of.name()], limit.bytes));
+    });
+    let parts = node.memory().named();
+    sheet.family(&PART_BYTES, |rows| {
+        parts.iter().for_each(|(name, part)| rows.add(&[spu, name], saturate::<u64>(part.size())));
+    });
+    sheet.family(&PART_USED, |rows| {
+        parts.iter().for_each(|(name, part)| rows.add(&[spu, name], saturate::<u64>(part.used())));
     });
     sheet.family(&UNWRITTEN, |rows| {
         for worker in node.workers().values() {

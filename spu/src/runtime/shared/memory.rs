@@ -2,7 +2,7 @@
 //!
 //! | level | reaction |
 //! |---|---|
-//! | pressure | buffers for requests are halved; the page cache forgets old records |
+//! | pressure | the page cache forgets old records |
 //! | critical | new records are refused, too |
 //!
 //! Heartbeats, replication and commits of offsets go on at every level. At every level, producers and followers wait for
@@ -17,6 +17,8 @@ use plimsoll_host::memory::{Assessment, Judge, MemoryLevel, limits};
 
 use super::Shared;
 
+/// An answer that lacks memory shrinks to this size, or to one larger batch.
+pub(crate) const SHRUNK_BYTES: usize = 64 << 10;
 /// Pause between two looks at the memory.
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -48,8 +50,8 @@ async fn look(host: Host, shared: Weak<Shared>, log_budget: LogBudget) {
 /// Logs a change of the level, within the log budget.
 fn tell(log_budget: &LogBudget, before: MemoryLevel, found: &Assessment, now: Duration) {
     let (kind, reaction) = match found.level {
-        MemoryLevel::Ok => ("ok", "all buffers have their full size again"),
-        MemoryLevel::Pressure => ("pressure", "buffers for requests are halved"),
+        MemoryLevel::Ok => ("ok", "the node works normally again"),
+        MemoryLevel::Pressure => ("pressure", "the page cache forgets old records"),
         MemoryLevel::Critical => ("critical", "new records are refused with MEMORY_PRESSURE"),
     };
     let Some(suppressed) = log_budget.report(Key::new("memory", "node", kind), now) else { return };

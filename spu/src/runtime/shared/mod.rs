@@ -1,7 +1,6 @@
 //! State that the handle of a node and all its workers share.
 
 pub(crate) mod cluster_time;
-pub(crate) mod expansion;
 pub(crate) mod floors;
 pub(crate) mod memory;
 pub(crate) mod missing;
@@ -17,7 +16,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use plimsoll_host::OpenFiles;
-use plimsoll_host::memory::Assessment;
+use plimsoll_host::memory::{Assessment, MemoryParts};
 use plimsoll_proto::ids::{ClusterId, Incarnation, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
@@ -74,13 +73,13 @@ pub(crate) struct Shared {
     pub(crate) verifications: OnceLock<mpsc::Sender<Verification>>,
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) memory: watch::Sender<Assessment>,
+    pub(crate) parts: MemoryParts,
     /// Zeros while they are not known.
     pub(crate) open_files: watch::Sender<OpenFiles>,
 
     pub(crate) meter: NodeMeter,
 
     pub(crate) topic_sizes: SizeExchange,
-    pub(crate) expansion: expansion::Expansion,
     pub(crate) remote: remote::Remote,
     pub(crate) unreached: unreached::Unreached,
     pub(crate) source_epochs: source_epochs::SourceEpochs,
@@ -93,7 +92,12 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// The state before the first metadata and the first registration.
-    pub(crate) fn new(spu: SpuId, cluster_id: ClusterId, missing: Vec<MissingVolume>) -> Self {
+    pub(crate) fn new(
+        spu: SpuId,
+        cluster_id: ClusterId,
+        missing: Vec<MissingVolume>,
+        parts: MemoryParts,
+    ) -> Self {
         let image = Arc::new(MetadataImage::empty());
         Self {
             spu,
@@ -115,11 +119,11 @@ impl Shared {
             open_files: watch::Sender::new(OpenFiles::default()),
             meter: NodeMeter::default(),
             topic_sizes: SizeExchange::default(),
-            expansion: expansion::Expansion::default(),
             remote: remote::Remote::default(),
             unreached: unreached::Unreached::default(),
             source_epochs: source_epochs::SourceEpochs::default(),
-            waiting_room: waiting_room::WaitingRoom::default(),
+            waiting_room: waiting_room::WaitingRoom::new(parts.connection_bytes_max),
+            parts,
             heard_version: watch::Sender::new(0),
             dry_run: Arc::default(),
         }

@@ -7,13 +7,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::locks::IgnorePoison as _;
 
-const BYTES_MAX: usize = 32 << 20;
 /// A smaller batch counts as this much, which limits their number.
 const BATCH_BYTES_MIN: usize = 16 << 10;
 
 /// Bytes of the waiting batches, by their topic.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct WaitingRoom(Arc<Mutex<BTreeMap<TopicId, usize>>>);
+#[derive(Clone, Debug)]
+pub(crate) struct WaitingRoom {
+    topics: Arc<Mutex<BTreeMap<TopicId, usize>>>,
+    bytes_max: usize,
+}
 
 /// The room of one batch, until this is dropped.
 pub(crate) struct Seat {
@@ -23,10 +25,15 @@ pub(crate) struct Seat {
 }
 
 impl WaitingRoom {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { topics: Arc::default(), bytes_max }
+    }
+
     /// `None` if there is too little room.
     pub(crate) fn enter(&self, topic: TopicId, bytes: usize) -> Option<Seat> {
-        let (mut topics, bytes) = (self.lock(), bytes.clamp(BATCH_BYTES_MIN, BYTES_MAX));
-        if topics.values().sum::<usize>() + bytes > BYTES_MAX {
+        let mut topics = self.lock();
+        let bytes = bytes.max(BATCH_BYTES_MIN).min(self.bytes_max);
+        if topics.values().sum::<usize>() + bytes > self.bytes_max {
             return None;
         }
         *topics.entry(topic).or_default() += bytes;
@@ -39,7 +46,7 @@ impl WaitingRoom {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicId, usize>> {
-        self.0.lock().ignore_poison()
+        self.topics.lock().ignore_poison()
     }
 }
 

@@ -51,10 +51,8 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
     // The node may not know yet that it leads.
     let led = async { while !matches!(produce(&cluster, 1).await, ProduceResult::Ack(_)) {} };
     cluster.host.clock.timeout(LIMIT, led).await.expect("it leads");
-    assert_eq!(handle.memory_weight(), 1);
     level_is(900, "1").await;
     assert!(matches!(produce(&cluster, 1).await, ProduceResult::Ack(_)));
-    assert_eq!(handle.memory_weight(), 2);
 
     level_is(990, "2").await;
     // Its heartbeats name the limit that binds.

@@ -223,7 +223,9 @@ impl Worker {
         let Self { logs, accounts, acks, reads, offsets, repairs, copied, refills, .. } = self;
         // Sending fails if the caller no longer waits.
         match self.postponed.admit(logs, work)? {
-            Work::Fetch { job, deadline, reply } => reads.on_fetch(logs, job, deadline, reply),
+            Work::Fetch { job, is_admitted, deadline, reply } => {
+                reads.on_fetch(logs, job, is_admitted, deadline, reply)
+            }
             Work::Subscribe { watcher, added, removed } => {
                 removed.into_iter().for_each(|partition| reads.subscribers.remove(partition, &watcher));
                 added.into_iter().for_each(|partition| reads.subscribers.add(logs, partition, &watcher));

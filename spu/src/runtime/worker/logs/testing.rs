@@ -27,7 +27,12 @@ pub(crate) fn with_one_replica() -> LocalLogs {
         let done: Vec<_> = volume.take_jobs().into_iter().filter_map(Job::run).collect();
         done.into_iter().for_each(|done| volume.job_done(done));
     }
-    let shared = Arc::new(Shared::new(place.spu, CLUSTER, Vec::new()));
+    let shared = Arc::new(Shared::new(
+        place.spu,
+        CLUSTER,
+        Vec::new(),
+        plimsoll_host::memory::MemoryParts::of(1 << 30, None),
+    ));
     let context = Context::new(Clock::simulated(0), shared, place, mpsc::channel(1).0, LogBudget::new());
     let mut logs = LocalLogs::new(context, volume);
     logs.adopt(PARTITION);

@@ -18,6 +18,7 @@ use crate::runtime::messages::work::{Deletion, Reply};
 use crate::runtime::refusal;
 use crate::runtime::request::{FetchFrom, FetchJob, Fetched, ListOffsetsJob};
 use crate::runtime::shared::Shared;
+use crate::runtime::shared::memory::SHRUNK_BYTES;
 use crate::runtime::worker::logs::remote::{first_offset, size_of, uploaded};
 use crate::runtime::worker::logs::replica::Role;
 use crate::runtime::worker::logs::{LocalLogs, doubts};
@@ -68,6 +69,7 @@ impl Readable {
             log_start: self.log.log_start,
             next_offset,
             leader_epoch: self.epoch,
+            lacking_bytes: 0,
         }
     }
 }
@@ -93,6 +95,7 @@ enum Outcome {
 #[derive(Debug)]
 struct Waiter {
     job: FetchJob,
+    is_admitted: bool,
     from: Offset,
     deadline: Duration,
     reply: Reply<Fetched>,
@@ -116,11 +119,12 @@ impl Reads {
         &mut self,
         logs: &mut LocalLogs,
         job: FetchJob,
+        is_admitted: bool,
         deadline: Duration,
         reply: Reply<Fetched>,
     ) {
         let now = logs.now();
-        match read(logs, &job, None) {
+        match read(logs, &job, is_admitted, None) {
             // Sending fails if the consumer has disconnected. The same applies below.
             Outcome::Answer(answer) => {
                 let asked_at = deadline.saturating_sub(job.wait_max);
@@ -132,7 +136,7 @@ impl Reads {
                 drop(reply.send(Err(refusal::busy("consumers wait on this volume"))));
             }
             Outcome::AtEnd { from, .. } | Outcome::OnDisk { from } => {
-                self.wait(Waiter { job, from, deadline, reply })
+                self.wait(Waiter { job, is_admitted, from, deadline, reply })
             }
         }
     }
@@ -141,7 +145,7 @@ impl Reads {
     /// to wait.
     pub(crate) fn serve(&mut self, logs: &mut LocalLogs, partition: &PartitionId) {
         for waiter in self.take(partition) {
-            match read(logs, &waiter.job, Some(waiter.from)) {
+            match read(logs, &waiter.job, waiter.is_admitted, Some(waiter.from)) {
                 Outcome::Answer(answer) => drop(waiter.reply.send(answer)),
                 Outcome::AtEnd { .. } | Outcome::OnDisk { .. } => self.wait(waiter),
             }
@@ -163,7 +167,7 @@ impl Reads {
         let pause = PAUSE_PER_WAITER.saturating_mul(saturate::<u32>(self.count));
         self.check_at = now + pause.min(PAUSE_MAX);
         for waiter in late {
-            match read(logs, &waiter.job, Some(waiter.from)) {
+            match read(logs, &waiter.job, waiter.is_admitted, Some(waiter.from)) {
                 Outcome::Answer(answer) => drop(waiter.reply.send(answer)),
                 Outcome::AtEnd { from, readable } => drop(waiter.reply.send(at_end(from, readable))),
                 Outcome::OnDisk { .. } if waiter.reply.is_closed() => {}
@@ -194,7 +198,7 @@ impl Reads {
     }
 }
 
-fn read(logs: &mut LocalLogs, job: &FetchJob, resume: Option<Offset>) -> Outcome {
+fn read(logs: &mut LocalLogs, job: &FetchJob, is_admitted: bool, resume: Option<Offset>) -> Outcome {
     let readable = match readable(logs, &job.partition, job.any_replica, job.leader_epoch) {
         Ok(readable) => readable,
         Err(detail) => return Outcome::Answer(Err(detail)),
@@ -238,7 +242,16 @@ fn read(logs: &mut LocalLogs, job: &FetchJob, resume: Option<Offset>) -> Outcome
     if logs.volume.read_soon(&job.partition, from, job.bytes_max) {
         return Outcome::OnDisk { from };
     }
-    match logs.volume.read(&job.partition, from, end, job.bytes_max) {
+    let answers = &logs.context.shared.parts.answers;
+    let mut bytes_max = job.bytes_max;
+    if !is_admitted && !answers.has_room() {
+        bytes_max = bytes_max.min(SHRUNK_BYTES);
+        let bytes = logs.volume.read_size(&job.partition, from, bytes_max).unwrap_or(bytes_max);
+        if answers.try_take(bytes).is_none() {
+            return Outcome::Answer(Ok(Fetched { lacking_bytes: bytes, ..readable.nothing_from(from) }));
+        }
+    }
+    match logs.volume.read(&job.partition, from, end, bytes_max) {
         Ok(batches) => {
             let CommittedRead { batches, aborted, is_undecided } =
                 match logs.volume.transactions(&job.partition).filter(|_| job.read_committed) {
@@ -249,7 +262,11 @@ fn read(logs: &mut LocalLogs, job: &FetchJob, resume: Option<Offset>) -> Outcome
             if is_undecided {
                 return Outcome::Answer(Err(refusal::undecided(from, next_offset, readable.log.log_end)));
             }
-            Outcome::Answer(Ok(Fetched { batches, aborted, ..readable.nothing_from(next_offset) }))
+            Outcome::Answer(Ok(Fetched {
+                batches: answers.hold(batches),
+                aborted,
+                ..readable.nothing_from(next_offset)
+            }))
         }
         Err(ReadError::Damaged { .. } | ReadError::Lost { .. }) if from < readable.remote_end => {
             Outcome::Answer(readable.not_local(from))
@@ -433,7 +450,7 @@ mod tests {
                 read_committed: false,
                 wait_max,
             };
-            reads.on_fetch(&mut logs, job, wait_max, reply);
+            reads.on_fetch(&mut logs, job, false, wait_max, reply);
             answer
         });
         reads.serve(&mut logs, &PARTITION);
