@@ -22,7 +22,7 @@ use crate::services::{
 use crate::streams::SpuStream;
 
 /// Largest message accepted from a server. A batch larger than the credit arrives as a whole.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const MESSAGE_BYTES_MAX: usize = plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 /// Largest number of framed connections to one node. Further streams use gRPC.
 const FRAMED_MAX: usize = 8;
 

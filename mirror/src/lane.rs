@@ -194,7 +194,7 @@ impl Lane {
         let only = Some(wanted[0].0.id).filter(|_| wanted.len() == 1);
         let (answers, _share) = fetched.inspect_err(|error| match (error, only) {
             (MirrorError::TooLarge(_), Some(id)) => {
-                self.fail(id, Trouble::Stop("its next batch is larger than 16 MiB".to_owned()))
+                self.fail(id, Trouble::Stop("its next batch is larger than 64 MiB".to_owned()))
             }
             (MirrorError::TooLarge(_), None) => {
                 self.cursors.values_mut().for_each(|cursor| cursor.is_suspect = true)

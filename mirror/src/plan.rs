@@ -6,7 +6,7 @@ use bytes::Bytes;
 use plimsoll_client::mirrors::MirrorCalls;
 use plimsoll_kafka_terms::import;
 use plimsoll_proto::ids::{PartitionId, TopicId};
-use plimsoll_proto::topic::{BATCH_BYTES, KafkaSettings};
+use plimsoll_proto::topic::KafkaSettings;
 use plimsoll_proto::v1::{self, SpuState};
 use plimsoll_proto::{copies, group};
 use serde::Serialize;
@@ -121,11 +121,12 @@ async fn add_topics(
             });
         let request = settings.map_err(|error| error.to_string()).and_then(|settings| {
             is_known &= !settings.iter().any(|it| it.name == "remote.storage.enable" && it.value == "true");
-            let (values, stay) = settings::portable(settings);
-            stay.iter().for_each(|setting| leave_out(&format!("the setting {setting}")));
-            if values.get("max.message.bytes").and_then(|it| it.parse().ok()) > Some(*BATCH_BYTES.end()) {
-                leave_out("batches above 16 MiB, if it has any");
+            let most = settings::batch_bytes_max(mirror);
+            if settings.iter().any(|setting| settings::exceeds(setting, most)) {
+                leave_out(&format!("batches above {} MiB, if it has any", most >> 20));
             }
+            let (values, stay) = settings::portable(mirror, settings);
+            stay.iter().for_each(|setting| leave_out(&format!("the setting {setting}")));
             import::new_topic(partitions, &values, &defaults)
         });
         let Ok(request) = request.inspect_err(|why| leave_out(why)) else { continue };

@@ -9,7 +9,8 @@ use plimsoll_client::mirrors::MirrorCalls;
 use plimsoll_kafka_terms::import;
 use plimsoll_kafka_terms::settings::{Source as Origin, describe};
 use plimsoll_proto::compaction::{CleaningSettings, is_cleaned};
-use plimsoll_proto::topic::KafkaSettings;
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::topic::{BATCH_BYTES, KafkaSettings, USUAL_BATCH_BYTES_MAX};
 use plimsoll_proto::v1::{self, TopicConfig, TopicInfo};
 use twox_hash::XxHash32;
 
@@ -61,7 +62,11 @@ fn is_local(name: &str) -> bool {
 }
 
 /// Returns the values that come along, and the names of the topic's own settings that do not.
-pub(crate) fn portable(settings: Vec<SourceSetting>) -> (KafkaSettings, Vec<String>) {
+pub(crate) fn portable(mirror: &Mirror, mut settings: Vec<SourceSetting>) -> (KafkaSettings, Vec<String>) {
+    let most = batch_bytes_max(mirror);
+    for setting in settings.iter_mut().filter(|setting| exceeds(setting, most)) {
+        setting.value = most.to_string();
+    }
     let (come, stay): (Vec<_>, Vec<_>) = settings
         .into_iter()
         .partition(|it| !is_local(&it.name) && import::check_setting(&it.name, &it.value).is_ok());
@@ -69,6 +74,17 @@ pub(crate) fn portable(settings: Vec<SourceSetting>) -> (KafkaSettings, Vec<Stri
         come.into_iter().map(|it| (it.name, it.value)).collect(),
         stay.into_iter().filter(|it| it.is_own).map(|it| it.name).collect(),
     )
+}
+
+/// Size of the largest batch that this cluster takes at its feature level.
+pub(crate) fn batch_bytes_max(mirror: &Mirror) -> u32 {
+    let is_large = mirror.client.metadata().feature_level.has(Feature::LargeBatches);
+    if is_large { *BATCH_BYTES.end() } else { USUAL_BATCH_BYTES_MAX }
+}
+
+/// True if the setting allows batches of more than `bytes`.
+pub(crate) fn exceeds(setting: &SourceSetting, bytes: u32) -> bool {
+    setting.name == "max.message.bytes" && setting.value.parse().ok() > Some(bytes)
 }
 
 /// Never 0. It leaves out our defaults, which an upgrade may change.
@@ -97,7 +113,7 @@ impl TopicValues {
         let values = names.iter().map(|name| {
             let values = match answers.remove(name) {
                 Some(answer) => {
-                    answer.map(|settings| portable(settings).0).map_err(|error| error.to_string())
+                    answer.map(|settings| portable(mirror, settings).0).map_err(|error| error.to_string())
                 }
                 None => Err("the source tells no settings".to_owned()),
             };

@@ -120,7 +120,9 @@ macro_rules! features {
 }
 
 // Each row has the form: Name = 16, "words for messages";
-features! {}
+features! {
+    LargeBatches = 16, "a batch of more than 16 MiB";
+}
 
 impl fmt::Display for Feature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

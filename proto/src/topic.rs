@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::feature::{Feature, FeatureLevel};
 use crate::settings::{self, TopicSetting};
 use crate::v1::{self, CleanupPolicy, FlushPolicy, OnPressure};
 use crate::{compaction, copies};
@@ -22,12 +23,12 @@ pub const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 64 * 1024..=2 * 1024 * 
 /// Size of a segment if the topic gives none.
 pub const SEGMENT_BYTES_DEFAULT: u64 = 128 << 20;
 /// Limits that a topic can have for its batches.
-pub const BATCH_BYTES: std::ops::RangeInclusive<u32> = 1024..=16 * 1024 * 1024;
-/// Every node takes batches of this size, however little memory it has.
+pub const BATCH_BYTES: std::ops::RangeInclusive<u32> = 1024..=64 * 1024 * 1024;
+/// Every node takes batches of this size, however little memory it has, and at every feature level.
 pub const USUAL_BATCH_BYTES_MAX: u32 = 16 << 20;
-/// Largest message with records. It has room for a batch that is somewhat too large, so that this is refused alone, and its
-/// stream goes on.
-pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
+/// Largest message with records. It has room for the largest batch behind 4 MiB of others. A batch that is somewhat too large
+/// is refused alone, and its stream goes on.
+pub const MESSAGE_BYTES_MAX: usize = 72 << 20;
 /// Limit for batches if the topic gives none.
 pub const BATCH_BYTES_DEFAULT: u32 = 1024 * 1024;
 /// Pauses that a topic can have between two syncs.
@@ -149,6 +150,14 @@ pub fn check(config: &v1::TopicConfig) -> Result<(), ConfigError> {
     rule(!(config.keeps_unread && config.remote_storage), ConfigError::UnreadWithRemote)?;
     crate::remote::check(config)?;
     compaction::check(config)
+}
+
+/// Checks that all servers of a cluster at this level can handle batches of `bytes`.
+///
+/// # Errors
+/// `FEATURE_DISABLED`.
+pub fn allow_batches(level: FeatureLevel, bytes: u32) -> Result<(), Box<v1::ErrorDetail>> {
+    if bytes > USUAL_BATCH_BYTES_MAX { level.require(Feature::LargeBatches) } else { Ok(()) }
 }
 
 /// Applies a request to a configuration. Settings that the request leaves out stay as they are.

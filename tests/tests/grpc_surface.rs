@@ -26,7 +26,7 @@ use tonic_reflection::pb::v1alpha;
 const LIMIT: Duration = Duration::from_secs(20);
 const LAYOUT: Layout = Layout { controllers: 1, spus: 1, disk_bytes: None };
 /// Size of a message that is too large for a storage node.
-const OVER_LIMIT_BYTES: usize = 33 << 20;
+const OVER_LIMIT_BYTES: usize = 73 << 20;
 
 async fn started() -> (LocalCluster, Client) {
     let mut cluster = LocalCluster::start(LAYOUT).expect("a cluster starts");

@@ -29,8 +29,8 @@ from plimsoll.v1 import (
     spu_pb2_grpc,
 )
 
-# Batches arrive whole, and a topic may allow 16 MiB. By default gRPC accepts only 4 MiB.
-OPTIONS = [("grpc.max_receive_message_length", 64 << 20), ("grpc.max_send_message_length", 32 << 20)]
+# Batches arrive whole, and a topic may allow 64 MiB. By default gRPC accepts only 4 MiB.
+OPTIONS = [("grpc.max_receive_message_length", 72 << 20), ("grpc.max_send_message_length", 72 << 20)]
 DEADLINE = 120
 
 

@@ -107,7 +107,7 @@ impl ProducerBuilder {
     }
 
     /// Sets how many bytes of records may be accepted and not yet acknowledged. When the buffer is full,
-    /// `send` waits. Default 32 MiB. The producer's memory stays within 20 % of this value; small records
+    /// `send` waits. Default 32 MiB, or one larger batch. The producer's memory stays within 20 % of this value; small records
     /// count for more than they take.
     pub fn buffer_bytes(mut self, bytes: usize) -> Self {
         self.settings.buffer_bytes = bytes;
@@ -175,7 +175,7 @@ impl ProducerBuilder {
     }
 
     async fn start(self) -> Result<Producer, ProduceError> {
-        let Self { client, topic, settings } = self;
+        let Self { client, topic, mut settings } = self;
         let failed = |kind| Err(ProduceError::new(kind));
         client.wait_metadata(TOPIC_VISIBLE_MAX, |image| image.topic_by_name(&topic).is_some()).await;
         let image = client.metadata();
@@ -193,6 +193,9 @@ impl ProducerBuilder {
         let configured = info.config.as_ref().map_or(0, |config| config.batch_bytes_max);
         let batch_bytes_max =
             usize::try_from(configured).ok().filter(|bytes| *bytes > 0).unwrap_or(BATCH_BYTES_DEFAULT);
+        if settings.buffer_bytes == Settings::default().buffer_bytes {
+            settings.buffer_bytes = settings.buffer_bytes.max(batch_bytes_max);
+        }
         let buffer = u32::try_from(settings.buffer_bytes).ok().and_then(|b| usize::try_from(b).ok());
         let Some(buffer) = buffer.filter(|bytes| *bytes >= batch_bytes_max.max(settings.batch_bytes)) else {
             let why = format!(

@@ -3,9 +3,12 @@
 use plimsoll_host::Permit;
 use plimsoll_proto::access::{Caller, Resource};
 use plimsoll_proto::copies::{DEFAULT_MAX, LEFT_TO_CLUSTER};
+use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::settings::table::BATCH_BYTES_MAX;
 use plimsoll_proto::settings::table::FLUSH;
 use plimsoll_proto::settings::{flush, letters, minimum};
 use plimsoll_proto::topic::KafkaSettings;
+use plimsoll_proto::topic::{BATCH_BYTES, ConfigError, allow_batches};
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, entry::Change};
 
 use super::answer;
@@ -53,6 +56,13 @@ pub(super) async fn change(
         change.value = change.value.filter(|policy| *policy != FLUSH.default);
     }
     let state = &shared.current().await?.state;
+    let batches = changes.topic_defaults.iter().filter(|change| change.field == BATCH_BYTES_MAX.field);
+    if let Some(bytes) = batches.filter_map(|change| change.value).max().map(saturate::<u32>) {
+        if bytes > *BATCH_BYTES.end() {
+            return Err(answer::invalid(ConfigError::OutOfRange(BATCH_BYTES_MAX).to_string()));
+        }
+        allow_batches(state.feature_level(), bytes).map_err(|detail| *detail)?;
+    }
     changes.groups.iter_mut().try_for_each(|change| sign(permit, change))?;
     let changed = state.settings().changed(&changes).map_err(|error| answer::invalid(error.to_string()))?;
     let scope = permit.scope();

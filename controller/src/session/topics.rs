@@ -51,6 +51,8 @@ pub(super) async fn create(
         if !internal {
             new.inherit(&view.state, request.mirror.is_some());
             super::remote::allow(shared, &new.config).await?;
+            plimsoll_proto::topic::allow_batches(view.state.feature_level(), new.config.batch_bytes_max)
+                .map_err(|detail| *detail)?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));

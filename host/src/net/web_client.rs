@@ -20,7 +20,7 @@ use super::{HttpUrl, Io, PostError, transport};
 use crate::Host;
 
 /// Largest body of an answer.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const ANSWER_BYTES_MAX: usize = plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 /// Most idle connections to one server.
 const IDLE_MAX: usize = 32;
 /// Servers and firewalls drop idle connections, some without a word.
@@ -61,7 +61,7 @@ where
         Self { client: client.build(connector.clone()), connector }
     }
 
-    /// Sends a request with an absolute URI, and reads the whole answer, up to 64 MiB. It sets no time limit for the answer.
+    /// Sends a request with an absolute URI, and reads the whole answer, up to 72 MiB. It sets no time limit for the answer.
     /// If it is dropped, the server may have taken the request.
     ///
     /// # Errors

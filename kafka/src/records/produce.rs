@@ -207,7 +207,7 @@ fn without_keys(batch: &Bytes) -> Vec<i32> {
 
 fn refused_batch(error: &BatchError) -> Refused {
     let reason = match error {
-        BatchError::TooLarge { .. } => Reason::RecordTooLarge,
+        BatchError::TooLarge { .. } | BatchError::BeyondMemory { .. } => Reason::RecordTooLarge,
         BatchError::Timestamp { .. } => {
             let why = "the time of a record is beyond message.timestamp.before.max.ms or message.timestamp.after.max.ms";
             return Refused::ByDoor(Code::InvalidTimestamp, why);

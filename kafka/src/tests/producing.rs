@@ -102,13 +102,13 @@ async fn batches_behind_a_refused_one_are_told_to_retry_and_not_of_a_gap() {
 async fn a_request_far_above_the_limit_gets_an_answer_for_each_batch() {
     let node = TestBroker::start().await;
     let mut wire = node.connect();
-    let huge = sequenced(1, 0, 33 << 20);
+    let huge = sequenced(1, 0, 69 << 20);
     for (offset, version) in [(0, 3), (1, 9)] {
         let answer = produce(&mut wire, version, vec![huge.clone(), sequenced(2 + offset, 0, 1)]).await;
         assert_eq!(results(&answer), [(10, -1), (0, offset)], "version {version}");
     }
     // The first batch leaves no room for the second one, which the topic allows.
-    let batches = vec![sequenced(5, 0, 59 << 19), sequenced(6, 0, 900_000), sequenced(7, 0, 2 << 20)];
+    let batches = vec![sequenced(5, 0, 131 << 19), sequenced(6, 0, 900_000), sequenced(7, 0, 2 << 20)];
     assert_eq!(results(&produce(&mut wire, 9, batches).await), [(10, -1), (6, -1), (10, -1)]);
 }
 

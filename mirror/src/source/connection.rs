@@ -27,7 +27,7 @@ const THROTTLE_MAX: Duration = Duration::from_secs(300);
 /// A login is renewed after this part of its lifetime, in percent. Kafka's own clients wait a little longer (KIP-368).
 const RENEW_PERCENT: u32 = 70;
 /// Twice the largest batch.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+const ANSWER_BYTES_MAX: usize = plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 
 /// Every request that the mirror can send. None of them changes the source. The lowest versions are those of Kafka 2.1.
 const REQUESTS: [(ApiKey, RangeInclusive<i16>); 13] = [

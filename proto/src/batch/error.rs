@@ -31,6 +31,16 @@ pub enum BatchError {
         /// The exceeded limit in bytes.
         limit: u64,
     },
+    /// The topic allows the batch, but the node has too little memory for it.
+    #[error(
+        "batch of {bytes} bytes is over the limit of {limit}, which follows from the node's memory: give the node 16 times the size of the batch"
+    )]
+    BeyondMemory {
+        /// Size of the batch in bytes.
+        bytes: usize,
+        /// Size of the largest batch that the node takes.
+        limit: usize,
+    },
     /// The batch does not have version 2 of the RecordBatch format.
     #[error("magic is {magic}, not 2")]
     Magic {

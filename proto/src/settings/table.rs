@@ -107,7 +107,7 @@ settings! {
         .kafka("max.message.bytes", "1048576", Values::Int(0, INT_MAX))
         .kafka_default("message.max.bytes")
         .default(BATCH_BYTES_DEFAULT as u64)
-        .range(*topic::BATCH_BYTES.start() as u64..=*topic::BATCH_BYTES.end() as u64, "1KiB to 16MiB");
+        .range(*topic::BATCH_BYTES.start() as u64..=*topic::BATCH_BYTES.end() as u64, "1KiB to 64MiB");
 
     SEGMENT_AGE = segment_ms, segment_age(Duration), Kind::Time(Zero::NodeChooses),
         "Age at which a segment is closed at the latest. Less than 1 minute counts as 1 minute. Retention does not depend on it",

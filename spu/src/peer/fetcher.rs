@@ -11,6 +11,7 @@ use plimsoll_host::{ChannelOptions, Host, TaskGroup};
 use plimsoll_proto::methods;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::status::reason_name;
+use plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 use plimsoll_proto::v1;
 use plimsoll_proto::v1::peer_client::PeerClient;
 use tokio::sync::{mpsc, watch};
@@ -23,8 +24,6 @@ use crate::runtime::{Following, NodeHandle, POSITIONS_MAX, Side, Transfer};
 const WAIT_MAX: Duration = Duration::from_millis(500);
 /// Wanted size of one answer in bytes. A larger batch comes whole.
 const BYTES_MAX: u32 = 4 << 20;
-/// Largest accepted answer: the wanted size, and room for one large batch.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Extra time for an answer, on top of its wait. After that the fetcher opens a new stream.
 const ANSWER_GRACE: Duration = Duration::from_secs(3);
 const PAUSE_FIRST: Duration = Duration::from_millis(50);

@@ -6,6 +6,7 @@ use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::backup::copy_of;
 use plimsoll_proto::ids::{Offset, VolumeId};
 use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 use plimsoll_proto::v1::{self, peer_client::PeerClient};
 use plimsoll_storage::log::{Cleaned, Copied};
 use plimsoll_tier::{BLOCK_BYTES, ReadError, Wanted};
@@ -17,8 +18,6 @@ use crate::runtime::{Lacking, NodeHandle, RepairAnswer};
 const BYTES_MAX: u32 = 1 << 20;
 /// Wanted size in bytes if the end of a range is of use only as a whole.
 const WHOLE_BYTES_MAX: u32 = 16 << 20;
-/// Largest accepted answer: the wanted size, and room for one large batch.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Longest wait for the object store. The repairs of other logs wait meanwhile.
 const STORE_MAX: Duration = Duration::from_secs(30);

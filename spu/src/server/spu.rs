@@ -34,6 +34,8 @@ use crate::session::{SpuService, VolumesService, report_health};
 use crate::tiering::{Prepared, Tiering};
 use crate::transaction::{ProducerIds, TransactionService, Transactions};
 
+/// Largest request without records.
+const CALL_BYTES_MAX: usize = 32 << 20;
 /// Time that streams get to end before the server is stopped.
 const STREAMS_END_MAX: Duration = Duration::from_secs(1);
 
@@ -161,7 +163,7 @@ impl Spu {
         let routes = Routes::new(health_service)
             .add_service(
                 v1::queue_server::QueueServer::new(QueueService(queues.clone()))
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                    .max_decoding_message_size(CALL_BYTES_MAX)
                     .accept_compressed(CompressionEncoding::Gzip),
             )
             .add_service(
@@ -176,17 +178,17 @@ impl Spu {
             )
             .add_service(
                 v1::group_server::GroupServer::new(group_service)
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                    .max_decoding_message_size(CALL_BYTES_MAX)
                     .accept_compressed(CompressionEncoding::Gzip),
             )
             .add_service(
                 v1::transaction_server::TransactionServer::new(transaction_service)
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                    .max_decoding_message_size(CALL_BYTES_MAX)
                     .accept_compressed(CompressionEncoding::Gzip),
             )
             .add_service(
                 v1::peer_server::PeerServer::from_arc(peers.clone())
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX),
+                    .max_decoding_message_size(CALL_BYTES_MAX),
             );
         let unreadable = |error| {
             StartError::Configuration(format!("the built-in service descriptors can't be read: {error}"))

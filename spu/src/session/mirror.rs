@@ -6,6 +6,8 @@ use futures::{StreamExt as _, stream};
 use plimsoll_proto::batch::CheckedBatch;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::mirror::PARTS_MAX;
+use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::topic::allow_batches;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tonic::{Request, Response, Status};
 
@@ -38,6 +40,10 @@ impl MirrorService {
         let batch = CheckedBatch::of_mirror(part.batches, leader_epoch, part.source_epoch)
             .map_err(|error| ErrorDetail::not_written(Reason::CorruptBatch, error.to_string()))?;
         drop(content);
+        for header in batch.mirrored().iter().flat_map(|mirrored| &mirrored.headers) {
+            allow_batches(node.metadata().feature_level, saturate(header.size_bytes))
+                .map_err(|detail| *detail)?;
+        }
         let log_end =
             batch.mirrored().and_then(|it| it.headers.last()).map_or(0, |last| last.end_offset().get());
         let job = ProduceJob {

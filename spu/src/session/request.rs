@@ -130,7 +130,7 @@ pub(super) fn partition(topic_id: &[u8], index: u32) -> Result<PartitionId, Erro
 
 fn refused_batch(error: BatchError) -> ErrorDetail {
     let reason = match error {
-        BatchError::TooLarge { .. } => Reason::RecordTooLarge,
+        BatchError::TooLarge { .. } | BatchError::BeyondMemory { .. } => Reason::RecordTooLarge,
         BatchError::Truncated { .. }
         | BatchError::TrailingBytes { .. }
         | BatchError::Length { .. }

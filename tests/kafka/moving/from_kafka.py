@@ -24,11 +24,11 @@ DAY_MS, MIB = 86_400_000, 1 << 20
 
 
 def a_huge_batch_stops_only_its_partition(it: Move) -> None:
-    it.source.create(it.topic, 8, {"max.message.bytes": str(64 * MIB)})
-    producer = it.source.producer({"message.max.bytes": 64 * MIB})
-    it.source.write(it.topic, "a", producer, value=bytes(40 * MIB))
+    it.source.create(it.topic, 8, {"max.message.bytes": str(90 * MIB)})
+    producer = it.source.producer({"message.max.bytes": 90 * MIB})
+    it.source.write(it.topic, "a", producer, value=bytes(80 * MIB))
     with it.running():
-        it.await_stop("16 MiB")
+        it.await_stop("64 MiB")
         for partition in range(1, 8):
             it.source.write(it.topic, "a", producer, partition=partition)
         until("the others", lambda: it.here.offsets(it.topic) == [0] * 7)

@@ -266,7 +266,7 @@ mod tests {
             ("t --min-in-sync 4", &["--min-in-sync 4", "--replicas", "3 when it is not given"]),
             ("t --replicas 2 --min-in-sync 3", &["--min-in-sync 3", "which is 2"]),
             ("t --segment-bytes 1KiB", &["--segment-bytes 1KiB", "64KiB to just below 2GiB"]),
-            ("t --batch-bytes-max 32MiB", &["--batch-bytes-max 32MiB", "16MiB"]),
+            ("t --batch-bytes-max 65MiB", &["--batch-bytes-max 65MiB", "64MiB"]),
             ("t --partitions 10001", &["--partitions 10001", "10000"]),
             ("t --replicas 17", &["--replicas 17", "16"]),
             ("t --flush interval --flush-interval 2h", &["--flush-interval 2h", "1h"]),

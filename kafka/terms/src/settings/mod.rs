@@ -182,6 +182,12 @@ impl Settings {
     /// INVALID_CONFIG if there is no such setting, or if the value is not valid.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), Refused> {
         let value = catalog::check(catalog::find(name)?.values, name, value)?;
+        if name == "max.message.bytes" && value.parse().ok() > Some(*BATCH_BYTES.end()) {
+            return Err(Refused::new(
+                Code::InvalidConfig,
+                format!("{name} must not exceed {}", BATCH_BYTES.end()),
+            ));
+        }
         self.given.insert(name.to_owned(), value);
         self.is_policy_set |= name == POLICY;
         Ok(())

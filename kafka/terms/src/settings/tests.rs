@@ -65,7 +65,7 @@ fn a_setting_reads_back_as_it_was_set_until_it_is_removed() {
         ("flush.ms", "7200000"),
         ("follower.replication.throttled.replicas", "0:1,1:2"),
         ("max.message.bytes", "100"),
-        ("max.message.bytes", "2147483647"),
+        ("max.message.bytes", "67108864"),
         ("message.format.version", "3.0-IV1"),
         ("message.timestamp.after.max.ms", "0"),
         ("message.timestamp.difference.max.ms", "1000"),
@@ -98,6 +98,7 @@ fn wrong_values_are_refused() {
         &[("flush.messages", "0")],
         &[("leader.replication.throttled.replicas", "0:1,*")],
         &[("leader.replication.throttled.replicas", &"0:1,".repeat(9000))],
+        &[("max.message.bytes", "67108865")],
         &[("max.message.bytes", "2147483648")],
         &[("min.cleanable.dirty.ratio", "NaN")],
         &[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")],
@@ -138,7 +139,7 @@ fn values_beyond_the_limits_of_a_topic_get_the_nearest_effect() {
     assert_eq!(config(&[("retention.ms", "9223372036854775807")]).retention_ms, 0);
     assert_eq!(config(&[("retention.ms", "0")]).retention_ms, 1);
     let large = config(&[("max.message.bytes", "20971520"), ("segment.bytes", "1048576")]);
-    assert_eq!((large.batch_bytes_max, large.segment_bytes), (16 << 20, 16 << 20));
+    assert_eq!((large.batch_bytes_max, large.segment_bytes), (20 << 20, 20 << 20));
     let skew =
         config(&[("message.timestamp.difference.max.ms", "5"), ("message.timestamp.after.max.ms", "7")]);
     assert_eq!((skew.timestamp_before_ms_max, skew.timestamp_after_ms_max), (5, 7));

@@ -15,9 +15,15 @@ impl NodeHandle {
     /// As [`CheckedBatch::for_topic`], but waits for the memory that this takes. Cancel safe.
     ///
     /// # Errors
-    /// As [`CheckedBatch::for_topic`].
+    /// As [`CheckedBatch::for_topic`]. [`BatchError::BeyondMemory`] if the batch does not fit into the parts of this node.
     pub async fn check(&self, batch: &Bytes, rules: TopicRules) -> Result<CheckedBatch, BatchError> {
         let header = BatchHeader::parse(batch)?;
+        let limit = self.memory().batch_bytes_max;
+        if header.size_bytes > limit && header.size_bytes <= rules.batch_bytes_max {
+            return Err(BatchError::BeyondMemory { bytes: header.size_bytes, limit });
+        }
+        // Another compression may make the batch larger.
+        let rules = TopicRules { batch_bytes_max: rules.batch_bytes_max.min(limit), ..rules };
         let is_plain = [Some(header.compression), rules.compression]
             .iter()
             .flatten()

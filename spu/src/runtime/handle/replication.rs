@@ -23,8 +23,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Bytes of batches that are read for one answer, even if the follower asks for more. But each volume with
 /// new records reads at least one batch, however large it is.
 const BYTES_MAX: usize = 16 << 20;
-/// Largest number of batch bytes in one answer. Followers accept messages of 64 MiB, and the largest batch
-/// has 16 MiB.
+/// Largest number of batch bytes in one answer. Only a single batch may be larger. Followers of version 0.3 accept
+/// messages of 64 MiB.
 const ANSWER_BYTES_MAX: usize = 48 << 20;
 /// Largest number of positions in one fetch. A fetch with more is refused.
 pub const POSITIONS_MAX: usize = 10_000;
@@ -311,7 +311,7 @@ fn leave_out(partitions: &mut [v1::ReplicaBatches], fetch_id: u64) {
     filled.rotate_left(usize::try_from(first % count).unwrap_or(0));
     let mut left = ANSWER_BYTES_MAX;
     for one in filled {
-        match left.checked_sub(size(one)) {
+        match left.checked_sub(size(one).min(ANSWER_BYTES_MAX)) {
             Some(rest) => left = rest,
             None => one.result = Some(replica_batches::Result::Batches(bytes::Bytes::new())),
         }

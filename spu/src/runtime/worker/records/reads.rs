@@ -262,11 +262,8 @@ fn read(logs: &mut LocalLogs, job: &FetchJob, is_admitted: bool, resume: Option<
             if is_undecided {
                 return Outcome::Answer(Err(refusal::undecided(from, next_offset, readable.log.log_end)));
             }
-            Outcome::Answer(Ok(Fetched {
-                batches: answers.hold(batches),
-                aborted,
-                ..readable.nothing_from(next_offset)
-            }))
+            let batches = answers.hold(batches);
+            Outcome::Answer(Ok(Fetched { batches, aborted, ..readable.nothing_from(next_offset) }))
         }
         Err(ReadError::Damaged { .. } | ReadError::Lost { .. }) if from < readable.remote_end => {
             Outcome::Answer(readable.not_local(from))
