@@ -219,7 +219,7 @@ PARTS: Sequence[Part] = (
         9,
         "hostile clients, and little memory",
         proof("hostile", "memory"),
-        ("host/src/net", "host/src/memory", "spu/src/session"),
+        ("host/src/net", "host/src/memory", "spu/src/session", "kafka/src/connection.rs"),
     ),
     Part("kafka-clients", 12, "Kafka clients and tools, and Kafka's own answers", kafka("clients"), KAFKA),
     Part("kafka-suites", 18, "the test suites of Kafka clients", kafka("suites"), KAFKA),

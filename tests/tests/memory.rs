@@ -3,6 +3,9 @@
 //!
 //! `PLIMSOLL_MEMORY_MIB` sets how much is appended, `PLIMSOLL_MEMORY_SECONDS` how long memory is short.
 
+mod crowd;
+mod large;
+
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -36,10 +39,16 @@ struct Pair {
 
 impl Pair {
     async fn start(group: Option<&MemoryGroup>) -> anyhow::Result<Self> {
+        Self::with(group, 2, &[]).await
+    }
+
+    async fn with(group: Option<&MemoryGroup>, threads: u32, flags: &[&str]) -> anyhow::Result<Self> {
         let scratch = Scratch::new()?;
         let http = free_address()?;
-        let wrapper = group.into_iter().flat_map(MemoryGroup::wrapper).map(Into::into).collect();
-        let spu = ServerPlan { wrapper, ..ServerPlan::with(["--http-listen", &http]) };
+        let threads = ["env".into(), format!("TOKIO_WORKER_THREADS={threads}").into()];
+        let wrapper =
+            group.into_iter().flat_map(MemoryGroup::wrapper).chain(threads).map(Into::into).collect();
+        let spu = ServerPlan { wrapper, ..ServerPlan::with([&["--http-listen", &http], flags].concat()) };
         let plan = ClusterPlan::new(&find_binary()?, scratch.root(), vec![ServerPlan::default()], vec![spu]);
         let mut servers = plan.start()?;
         let client = Client::builder().build_for(&mut servers, ONLINE_LIMIT).await?;
@@ -74,9 +83,13 @@ impl Pair {
 
     /// Resident size of the node.
     fn resident_bytes(&self) -> anyhow::Result<u64> {
+        self.status_bytes("VmRSS:")
+    }
+
+    fn status_bytes(&self, name: &str) -> anyhow::Result<u64> {
         let pid = self.servers.spus[0].pid().context("it runs")?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("a resident size")?;
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).context("a resident size")?;
         Ok(line.split_whitespace().next().context("a number")?.parse::<u64>()? * 1024)
     }
 
@@ -133,6 +146,13 @@ async fn prove(case: &str, run: impl AsyncFnOnce(Host) -> anyhow::Result<String>
 
 mod long_proof {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_crowd_of_clients_uses_up_the_memory_of_a_node() {
+        for threads in [2, 32] {
+            prove("crowd", async |host| Box::pin(crowd::prove(&host, threads)).await).await;
+        }
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_with_little_memory_appends_nearly_as_fast() {

@@ -28,6 +28,8 @@ const HANDOVER_MAX: Duration = Duration::from_secs(10);
 const LACK_MAX: Duration = Duration::from_secs(5);
 /// Longest time until the leadership is back. Leaderships return one at a time, and those of other topics may come first.
 const RETURN_MAX: Duration = Duration::from_secs(120);
+/// Longest time for which the request or the answer of a client that has gone may hold memory.
+const IDLE_MAX: Duration = Duration::from_secs(90);
 /// Records that must be acknowledged after each change of the leader.
 const RECORDS: usize = 10;
 
@@ -59,6 +61,18 @@ pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
     let work = async |[_, trio]: &[Acknowledged; 2]| run_out_and_recover(observer, &random, trio).await;
     Box::pin(relocations::beside_writers(observer, [LONE, TRIO], work)).await?;
     observer.line("the leadership is back after the lack of memory");
+    Ok(())
+}
+
+/// Checks that each part of each node returns to its idle level, which is 0. The producers are remembered for longer.
+pub(super) async fn parts_return(observer: &Observer) -> Result<(), Problem> {
+    let nodes = observer.told.borrow().machines.nodes.clone();
+    for (node, handle) in nodes {
+        for (name, part) in handle.memory().named().into_iter().filter(|(name, _)| *name != "producers") {
+            let what = format!("{node:?} gives back its memory for {name}");
+            observer.wait_for(&what, IDLE_MAX, || part.used() == 0).await?;
+        }
+    }
     Ok(())
 }
 

@@ -217,6 +217,7 @@ async fn run_phases(observer: &Observer, doomed: TopicId) -> Result<(), Problem>
     Box::pin(disk_drain::judge(observer)).await?;
     Box::pin(witness::trials::judge(observer)).await?;
     Box::pin(queues::trials::judge(observer)).await?;
+    Box::pin(memory::parts_return(observer)).await?;
     witness::settle(observer).await?;
     aftermath::judge(observer).await
 }
