@@ -12,6 +12,11 @@ use tokio::net::{TcpListener, TcpStream};
 use super::socket::Socket;
 use super::{Accept, Io, NetFuture, Provider, happy_eyeballs};
 
+/// The kernel would keep 4 MiB for each client that reads nothing, and control groups of version 2 count that. Bytes that
+/// are in flight do not count here, so a long path keeps its speed.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
+
 /// Largest number of hosts whose address family is remembered. Beyond it, all are forgotten.
 const FAMILIES_MAX: usize = 1024;
 
@@ -89,6 +94,9 @@ impl Accept for RealListener {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Io>> {
         let (stream, peer) = ready!(self.listener.poll_accept(cx))?;
         stream.set_nodelay(true)?;
+        // A kernel in a sandbox may lack this option. The connection works without it.
+        #[cfg(target_os = "linux")]
+        drop(socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX));
         Poll::Ready(Ok(Io::new(Socket::new(stream), Some(peer))))
     }
 

@@ -13,13 +13,13 @@ const LARGE_BLOCK_BYTES: std::ops::RangeInclusive<u64> = 128 << 10..=8 << 20;
 /// those pages for each thread, and take further ones when its free blocks lie badly.
 ///
 /// Fresh pages for each large batch cost time. So the threads of a storage node together keep free blocks of about a
-/// sixteenth of `node_bytes`, its memory.
+/// sixty-fourth of `node_bytes`, its memory.
 pub(super) fn keep_trimming(host: &Host, node_bytes: u64) -> Task {
     // Unless they are set, these limits follow the largest block. No trim releases the free end of a thread's heap.
     #[cfg(target_env = "gnu")]
     {
         let threads = tokio::runtime::Handle::current().metrics().num_workers() as u64;
-        let block = (node_bytes / 32 / threads).clamp(*LARGE_BLOCK_BYTES.start(), *LARGE_BLOCK_BYTES.end());
+        let block = (node_bytes / 128 / threads).clamp(*LARGE_BLOCK_BYTES.start(), *LARGE_BLOCK_BYTES.end());
         for (limit, bytes) in [(libc::M_MMAP_THRESHOLD, block), (libc::M_TRIM_THRESHOLD, 2 * block)] {
             // SAFETY: the call takes the allocator's lock, and changes only where later blocks come from.
             let _is_set = unsafe { libc::mallopt(limit, plimsoll_proto::numbers::saturate(bytes)) };
