@@ -305,6 +305,7 @@ pub(super) async fn prove(host: &Host, threads: u32) -> Result<String> {
     let least = Duration::from_secs(number("PLIMSOLL_MEMORY_SECONDS", 20, 120));
     let mut delays = Vec::new();
     let mut peak_mib = 0;
+    let mut offset = 0;
     while host.clock.now() - began < least || !is_done() {
         ensure!(
             host.clock.now() - began < least + Duration::from_secs(120),
@@ -314,20 +315,22 @@ pub(super) async fn prove(host: &Host, threads: u32) -> Result<String> {
         ensure!(group.kills() == 0, "the kernel killed the node, after a peak of {peak_mib} MiB");
         let sent = host.clock.now();
         let arrives = async {
-            let offset = delays.len().try_into()?;
             producer.send(Record::new(vec![1; 1000])).await?.await?;
             consumer.next().await.context("a record")??;
+            delays.push(host.clock.now() - sent);
+            let asked = host.clock.now();
             ensure!(
                 fetch(&kafka, &fetch_request("small", 1, offset)).await? > 1000,
                 "Kafka's reader got no record"
             );
+            delays.push(host.clock.now() - asked);
             Ok(())
         };
         host.clock
             .timeout(Duration::from_secs(30), Box::pin(arrives))
             .await
             .context("the small topic stands still")??;
-        delays.push(host.clock.now() - sent);
+        offset += 1;
         peak_mib = peak_mib.max(pair.status_bytes("RssAnon:")? / MIB);
         host.clock.sleep(Duration::from_millis(100)).await;
     }

@@ -14,6 +14,8 @@ use plimsoll_storage::volume::Backlog;
 const NANOS_A_BYTE: u64 = 48;
 /// The rate is so low that the room would last at least this long.
 const ROOM_LASTS: Duration = Duration::from_millis(400);
+/// A larger batch pays only for this much. All topics of the volume wait while it pays.
+const OWED_BYTES_MAX: u64 = 2 << 20;
 /// Small batches go in groups, because timers are not exact.
 const AHEAD_MAX: Duration = Duration::from_millis(1);
 
@@ -33,7 +35,10 @@ impl Pace {
 
     /// Notes an appended batch. If it has raised the price, the batches before it do not cost more.
     pub(crate) fn took(&mut self, bytes: u64, backlog: Backlog, now: Duration) {
-        *self = Self { paid_at: self.all_paid_at(backlog).clamp(now, now + AHEAD_MAX), owed_bytes: bytes };
+        *self = Self {
+            paid_at: self.all_paid_at(backlog).clamp(now, now + AHEAD_MAX),
+            owed_bytes: bytes.min(OWED_BYTES_MAX),
+        };
     }
 
     fn all_paid_at(&self, backlog: Backlog) -> Duration {
@@ -94,6 +99,14 @@ mod tests {
         pace.took(256 << 10, Backlog::Small, now);
         pace.took(256 << 10, large, now);
         assert_eq!(pace.next_at(large).unwrap().saturating_sub(now).as_millis(), 12);
+    }
+
+    #[test]
+    fn the_largest_batch_stops_the_others_only_briefly() {
+        let mut pace = Pace::default();
+        let large = Backlog::Large { room_bytes: ROOM };
+        pace.took(64 * MIB, large, Duration::ZERO);
+        assert!(pace.next_at(large) <= Some(Duration::from_millis(101)));
     }
 
     #[test]
