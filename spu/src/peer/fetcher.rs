@@ -257,7 +257,7 @@ impl Fetcher {
             let unsynced = |position: &v1::ReplicaPosition| position.durable_end < position.log_end;
             let awaits_sync = stream.under_way.len() == 1 && stream.under_way[0].iter().any(unsynced);
             let answer = tokio::select! {
-                answer = self.host.clock.timeout(WAIT_MAX + ANSWER_GRACE, stream.answers.try_next()) => {
+                answer = super::await_records(&self.node, WAIT_MAX + ANSWER_GRACE, stream.answers.try_next()) => {
                     answer.map_err(|_| Ended::Silent)??.ok_or(Ended::Closed)?
                 }
                 Ok(()) = self.synced.changed(), if awaits_sync => {

@@ -18,4 +18,28 @@ mod service;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use std::time::Duration;
+
+use plimsoll_host::Elapsed;
+use plimsoll_proto::topic::USUAL_BATCH_BYTES_MAX;
 pub use service::PeerService;
+
+use crate::runtime::NodeHandle;
+
+/// Waits for records from another node. They get `wait` for each 16 MiB of the largest batch that a topic allows, because a
+/// batch that never arrives in time would be fetched for ever.
+async fn await_records<F: Future>(
+    node: &NodeHandle,
+    wait: Duration,
+    answer: F,
+) -> Result<F::Output, Elapsed> {
+    let mut answer = std::pin::pin!(answer);
+    if let Ok(answer) = node.clock().timeout(wait, &mut answer).await {
+        return Ok(answer);
+    }
+    let largest =
+        node.metadata().topics.values().filter_map(|topic| Some(topic.config?.batch_bytes_max)).max();
+    node.clock()
+        .timeout(wait * (largest.unwrap_or(0).saturating_sub(1) / USUAL_BATCH_BYTES_MAX), answer)
+        .await
+}

@@ -64,7 +64,7 @@ async fn ask(host: &Host, node: &NodeHandle, lacking: &Lacking) -> RepairAnswer 
     let (mut next, mut log_start) = (None::<u64>, u64::MAX);
     for (_, address) in &lacking.others {
         let answer = match address {
-            Some(address) => read_copy(host, address, request.clone()).await,
+            Some(address) => read_copy(node, address, request.clone()).await,
             None => None,
         };
         // The records of another copy must not bring deleted keys back. One of the two will clean or start afresh.
@@ -141,10 +141,14 @@ async fn ask_backup(node: &NodeHandle, lacking: &Lacking) -> RepairAnswer {
     RepairAnswer::Batches(Copied { batches: batches.into(), appended_ms: Some(appended_ms) })
 }
 
-async fn read_copy(host: &Host, address: &str, request: v1::ReadCopyRequest) -> Option<v1::ReadCopyResponse> {
-    let channel = host.network.channel(address, &ChannelOptions::default()).ok()?;
+async fn read_copy(
+    node: &NodeHandle,
+    address: &str,
+    request: v1::ReadCopyRequest,
+) -> Option<v1::ReadCopyResponse> {
+    let channel = node.host().network.channel(address, &ChannelOptions::default()).ok()?;
     let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let answer = host.clock.timeout(ANSWER_MAX, client.read_copy(request)).await.ok()?;
+    let answer = super::await_records(node, ANSWER_MAX, client.read_copy(request)).await.ok()?;
     match answer {
         Ok(answer) => Some(answer.into_inner()),
         // The node says that it has no copy. That counts as an answer.

@@ -130,3 +130,17 @@ async fn a_ping_confirms_a_version_only_when_the_node_has_it() {
     };
     assert_eq!(futures::future::join(ping(5001), arrives).await.0, 5001);
 }
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_node_waits_longer_for_records_only_if_a_topic_allows_large_batches() {
+    for (batch_mib, expected_s) in [(1, 3), (16, 3), (17, 6), (64, 12)] {
+        let large = v1::TopicConfig { batch_bytes_max: batch_mib << 20, segment_bytes: 0, ..config(1, 1) };
+        let cluster = TestCluster::paused(1, 64 << 20, large).await;
+        let began = cluster.host.clock.now();
+        let silence = std::future::pending::<()>();
+        assert!(
+            super::await_records(&cluster.nodes[0].handle, Duration::from_secs(3), silence).await.is_err()
+        );
+        assert_eq!((cluster.host.clock.now() - began).as_secs(), expected_s, "{batch_mib} MiB");
+    }
+}
