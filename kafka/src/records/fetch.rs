@@ -239,7 +239,6 @@ mod tests {
     use plimsoll_proto::v1::{SpuInfo, SpuState};
 
     use super::*;
-    use crate::records::reading::nothing;
 
     #[test]
     fn a_client_reads_in_its_rack_if_a_copy_there_is_in_sync() {
@@ -264,7 +263,8 @@ mod tests {
 
     #[test]
     fn the_nearer_node_comes_without_records() {
-        let topics = vec![(TopicRef::default(), vec![(0, Ok(nothing())), (1, Ok(nothing()))])];
+        let topics =
+            vec![(TopicRef::default(), vec![(0, Ok(Fetched::default())), (1, Ok(Fetched::default()))])];
         let mut answer = response(topics, false, 11);
         send_elsewhere(&mut answer, vec![None, Some(SpuId(2))]);
         let named: Vec<i32> =

@@ -94,7 +94,7 @@ pub(super) async fn read(
     let mut parts: Vec<Part> = jobs
         .map(|job| Part {
             job,
-            result: Ok(nothing()),
+            result: Ok(Fetched::default()),
             needs_read: true,
             takes_empty_batch: bounds.takes_empty_batch,
         })
@@ -121,11 +121,6 @@ pub(super) async fn read(
         Box::pin(read_one(broker, part, bounds.bytes_max)).await;
     }
     parts.into_iter().map(|part| part.result).collect()
-}
-
-/// A result without records.
-pub(super) fn nothing() -> Fetched {
-    Fetched::default()
 }
 
 /// Reads the partitions that need it, in the order of the request, up to `limit` bytes.

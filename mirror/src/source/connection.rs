@@ -26,7 +26,7 @@ const TRANSFER_MAX: Duration = Duration::from_secs(300);
 const THROTTLE_MAX: Duration = Duration::from_secs(300);
 /// A login is renewed after this part of its lifetime, in percent. Kafka's own clients wait a little longer (KIP-368).
 const RENEW_PERCENT: u32 = 70;
-/// Twice the largest batch.
+/// Has room for the largest batch.
 const ANSWER_BYTES_MAX: usize = plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 
 /// Every request that the mirror can send. None of them changes the source. The lowest versions are those of Kafka 2.1.

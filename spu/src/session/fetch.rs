@@ -183,8 +183,8 @@ impl Session {
         let Self { host, node, inbound, stopping, input, .. } = self;
         let heartbeat = self.heartbeat;
         let to_read = position.credit.to_read();
-        let bytes_max = self.bytes_max;
-        let bytes_max = allowance.as_ref().map_or(bytes_max, |limit| limit.bytes_per_s().min(bytes_max));
+        let bytes_max =
+            allowance.as_ref().map_or(usize::MAX, |limit| limit.bytes_per_s()).min(self.bytes_max);
         let debt = allowance.map_or(Duration::ZERO, |limit| limit.debt());
         let job = FetchJob {
             partition: position.opening.partition,
