@@ -16,7 +16,7 @@ use anyhow::{Context as _, ensure};
 use plimsoll_chaos::nemesis::memory_group::MemoryGroup;
 use plimsoll_chaos::rig::Missing;
 use plimsoll_client::{Client, Record, TopicConfig};
-use plimsoll_host::process::{ClusterPlan, ServerPlan, Servers, find_binary, free_address};
+use plimsoll_host::process::{ClusterPlan, Server, ServerPlan, Servers, find_binary, free_address};
 use plimsoll_host::{Host, config::ByteSize};
 use plimsoll_tests::{Scratch, skip};
 
@@ -87,10 +87,7 @@ impl Pair {
     }
 
     fn status_bytes(&self, name: &str) -> anyhow::Result<u64> {
-        let pid = self.servers.spus[0].pid().context("it runs")?;
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).context("a resident size")?;
-        Ok(line.split_whitespace().next().context("a number")?.parse::<u64>()? * 1024)
+        status_bytes(&self.servers.spus[0], name)
     }
 
     /// The samples of the node's metrics that begin with `start`: the rest of the name, and the value.
@@ -119,6 +116,14 @@ impl Pair {
         let of = |share: f64| buckets.iter().find(|(_, count)| *count >= all * share).map(|(end, _)| *end);
         Ok((of(1.0).context("a bucket")?, of(0.999).context("a bucket")?))
     }
+}
+
+/// A size that the kernel tells about the process of a server.
+fn status_bytes(server: &Server, name: &str) -> anyhow::Result<u64> {
+    let pid = server.pid().context("it runs")?;
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(name)).context("a resident size")?;
+    Ok(line.split_whitespace().next().context("a number")?.parse::<u64>()? * 1024)
 }
 
 /// A number from the environment, else one of two: for quick runs and for whole ones.

@@ -27,8 +27,10 @@ pub(super) async fn alter(
             .map_err(|error| answer::invalid(error.to_string()))?;
         protection::allow_change(&topic.name, &topic.config, &config).map_err(|detail| *detail)?;
         super::remote::allow(shared, &config).await?;
-        plimsoll_proto::topic::allow_batches(view.state.feature_level(), config.batch_bytes_max)
-            .map_err(|detail| *detail)?;
+        if config.batch_bytes_max > topic.config.batch_bytes_max {
+            let is_mirrored = topic.mirror.as_ref().is_some_and(|mirror| mirror.promoted_ms == 0);
+            super::settings::allow_batches(shared, &view.state, config.batch_bytes_max, is_mirrored)?;
+        }
         let mut wanted = kafka_settings::after(topic, &request, &config);
         if request.kafka_settings.is_none() {
             minimum::note(&mut wanted, request.min_in_sync());

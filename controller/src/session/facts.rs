@@ -193,6 +193,13 @@ impl FactsTable {
         Some(MemoryReport { incarnation: heard.incarnation, at: heard.at, is_critical })
     }
 
+    /// A connected node that has too little memory for a batch of `bytes`.
+    pub(super) fn too_small_for(&self, bytes: u32) -> Option<SpuId> {
+        let lacks = |process: &v1::ProcessFacts| (1..bytes).contains(&process.batch_bytes_max);
+        let all = self.lock();
+        all.iter().find(|(_, heard)| heard.is_open && heard.process.iter().any(lacks)).map(|(spu, _)| *spu)
+    }
+
     /// Nodes with a heartbeat since `since`, the latest first.
     pub(super) fn heard_since(&self, since: Duration) -> Vec<SpuId> {
         let heard = self.lock();

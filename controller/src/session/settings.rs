@@ -3,12 +3,9 @@
 use plimsoll_host::Permit;
 use plimsoll_proto::access::{Caller, Resource};
 use plimsoll_proto::copies::{DEFAULT_MAX, LEFT_TO_CLUSTER};
-use plimsoll_proto::numbers::saturate;
-use plimsoll_proto::settings::table::BATCH_BYTES_MAX;
 use plimsoll_proto::settings::table::FLUSH;
 use plimsoll_proto::settings::{flush, letters, minimum};
 use plimsoll_proto::topic::KafkaSettings;
-use plimsoll_proto::topic::{BATCH_BYTES, ConfigError, allow_batches};
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, entry::Change};
 
 use super::answer;
@@ -56,13 +53,6 @@ pub(super) async fn change(
         change.value = change.value.filter(|policy| *policy != FLUSH.default);
     }
     let state = &shared.current().await?.state;
-    let batches = changes.topic_defaults.iter().filter(|change| change.field == BATCH_BYTES_MAX.field);
-    if let Some(bytes) = batches.filter_map(|change| change.value).max().map(saturate::<u32>) {
-        if bytes > *BATCH_BYTES.end() {
-            return Err(answer::invalid(ConfigError::OutOfRange(BATCH_BYTES_MAX).to_string()));
-        }
-        allow_batches(state.feature_level(), bytes).map_err(|detail| *detail)?;
-    }
     changes.groups.iter_mut().try_for_each(|change| sign(permit, change))?;
     let changed = state.settings().changed(&changes).map_err(|error| answer::invalid(error.to_string()))?;
     let scope = permit.scope();
@@ -76,12 +66,32 @@ pub(super) async fn change(
     if changed == **state.settings() {
         return Ok(unchanged);
     }
-    super::remote::allow(shared, &changed.defaults().to_config()).await?;
+    let defaults = changed.defaults().to_config();
+    super::remote::allow(shared, &defaults).await?;
+    if defaults.batch_bytes_max > state.settings().defaults().to_config().batch_bytes_max {
+        allow_batches(shared, state, defaults.batch_bytes_max, false)?;
+    }
     if request.dry_run {
         return Ok(unchanged);
     }
     let (version, _) = shared.change(Change::ChangeSettings(changes)).await?;
     Ok(v1::ChangeSettingsResponse { version, ..unchanged })
+}
+
+/// Checks that a topic may allow batches of `bytes`. A mirror only copies the setting of its source, so the memory of the
+/// nodes must not keep it from copying the topic.
+pub(super) fn allow_batches(
+    shared: &Shared,
+    state: &ClusterState,
+    bytes: u32,
+    is_mirrored: bool,
+) -> Result<(), ErrorDetail> {
+    plimsoll_proto::topic::allow_batches(state.feature_level(), bytes).map_err(|detail| *detail)?;
+    let Some(spu) = shared.facts.too_small_for(bytes).filter(|_| !is_mirrored) else { return Ok(()) };
+    let needed_mib = bytes.div_ceil(64 << 10);
+    Err(answer::invalid(format!(
+        "spu {spu} has too little memory for batches of {bytes} bytes: give each node {needed_mib}MiB, or allow smaller batches"
+    )))
 }
 
 /// The settings of a new topic.

@@ -51,12 +51,16 @@ pub(super) async fn create(
         if !internal {
             new.inherit(&view.state, request.mirror.is_some());
             super::remote::allow(shared, &new.config).await?;
-            plimsoll_proto::topic::allow_batches(view.state.feature_level(), new.config.batch_bytes_max)
-                .map_err(|detail| *detail)?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));
         }
+        super::settings::allow_batches(
+            shared,
+            &view.state,
+            new.config.batch_bytes_max,
+            request.mirror.is_some(),
+        )?;
         let late = shared.host.clock.now() >= deadline;
         match plan(shared, &view, new.config, &request.nodes, internal, late) {
             Ok(Some((mut config, partitions))) => {

@@ -39,7 +39,7 @@ pub enum BatchError {
         /// Size of the batch in bytes.
         bytes: usize,
         /// Size of the largest batch that the node takes.
-        limit: usize,
+        limit: u64,
     },
     /// The batch does not have version 2 of the RecordBatch format.
     #[error("magic is {magic}, not 2")]

@@ -5146,6 +5146,9 @@ pub struct ProcessFacts {
     /// At most 16.
     #[prost(message, repeated, tag = "11")]
     pub login_faults: ::prost::alloc::vec::Vec<LoginFault>,
+    /// Size of the largest batch for which a storage node has the memory.
+    #[prost(uint32, tag = "210")]
+    pub batch_bytes_max: u32,
 }
 /// Something that a server needs to check logins, and that is missing or old.
 #[allow(clippy::all)]
@@ -5488,7 +5491,7 @@ impl LoginFaultKind {
 pub enum MemoryLevel {
     Unspecified = 0,
     Ok = 1,
-    /// The node uses less memory, but serves all requests.
+    /// The node uses less page cache, but serves all requests.
     Pressure = 2,
     /// The node refuses new records.
     Critical = 3,

@@ -162,7 +162,7 @@ impl Reader {
             (Ok(()), Some(checked)) => Ok(checked),
             (Ok(()), None) => Ok(self.node.check(&request.batch, rules).await),
         };
-        match checked.and_then(|checked| request::produce(request, |_| checked)) {
+        match checked.and_then(|checked| request::produce(request, checked)) {
             Ok(job) => {
                 waiting.partition = Some(job.partition);
                 if is_light {

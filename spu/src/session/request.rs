@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use plimsoll_proto::batch::{BatchError, CheckedBatch, IfUnknown, TopicRules};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
@@ -16,10 +15,10 @@ pub(super) const TIMEOUT_MS_MAX: u32 = 60_000;
 /// Timeout of a produce without `timeout_ms`.
 pub(super) const TIMEOUT_MS_DEFAULT: u32 = 30_000;
 
-/// Checks a produce. `check` does that for its batch, by the rules of its topic.
+/// Checks a produce. `checked` is the result for its batch, by the rules of its topic.
 pub(super) fn produce(
     request: v1::ProduceRequest,
-    check: impl FnOnce(Bytes) -> Result<CheckedBatch, BatchError>,
+    checked: Result<CheckedBatch, BatchError>,
 ) -> Result<ProduceJob, ErrorDetail> {
     let partition = partition(&request.topic_id, request.partition)?;
     let acks = match v1::Acks::try_from(request.acks) {
@@ -40,7 +39,7 @@ pub(super) fn produce(
     if request.batch.is_empty() {
         return Err(invalid("the batch is empty"));
     }
-    let batch = check(request.batch).map_err(refused_batch)?;
+    let batch = checked.map_err(refused_batch)?;
     let transaction =
         batch.header().transactional.then(|| transaction(&request.transactional_id)).transpose()?;
     let batch =
@@ -146,7 +145,7 @@ fn refused_batch(error: BatchError) -> ErrorDetail {
         | BatchError::Encode { .. } => Reason::InvalidArgument,
     };
     let mut detail = ErrorDetail::not_written(reason, error.to_string());
-    if let BatchError::TooLarge { limit, .. } = error {
+    if let BatchError::TooLarge { limit, .. } | BatchError::BeyondMemory { limit, .. } = error {
         detail.limit = limit;
     }
     detail
@@ -167,7 +166,8 @@ mod tests {
     };
 
     fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<ProduceJob, ErrorDetail> {
-        super::produce(request, |batch| CheckedBatch::for_topic(batch, rules))
+        let checked = CheckedBatch::for_topic(request.batch.clone(), rules);
+        super::produce(request, checked)
     }
 
     fn good_batch(value: &[u8]) -> Bytes {

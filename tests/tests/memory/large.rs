@@ -12,7 +12,7 @@ mod long {
     use plimsoll_proto::image::MetadataImage;
     use plimsoll_tests::Scratch;
 
-    use super::super::{ONLINE_LIMIT, crowd};
+    use super::super::{ONLINE_LIMIT, crowd, status_bytes};
 
     const RECORD_BYTES: usize = (64 << 20) - 200;
     const PATIENCE: Duration = Duration::from_secs(120);
@@ -87,7 +87,13 @@ mod long {
             ends.is_ok_and(|ends| ends.remote.is_some_and(|remote| remote.local_start > 0))
         })
         .await?;
-        reads(&client, &value, 2).await
+        reads(&client, &value, 2).await?;
+        for spu in &servers.spus {
+            let peak_mib = status_bytes(spu, "VmHWM:")? >> 20;
+            println!("{} had a peak of {peak_mib} MiB", spu.name());
+            ensure!(peak_mib <= 768, "the parts of 1 GiB have only 768 MiB");
+        }
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,15 +118,33 @@ mod long {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_size_beyond_the_limit_or_the_memory_is_refused_with_its_reason() -> Result<()> {
         let scratch = Scratch::new()?;
-        let (_servers, client) = start(&scratch, vec![ServerPlan::with(["--memory=384MiB"])]).await?;
-        let beyond = TopicConfig { batch_bytes_max: (64 << 20) + 1, ..config(1) };
-        ensure!(client.admin().create_topic("t", beyond).await.is_err());
-        client.admin().create_topic("t", config(1)).await?;
+        let wrapper = vec!["env".into(), "PLIMSOLL_MEMORY=1GiB".into()];
+        let (mut servers, client) =
+            start(&scratch, vec![ServerPlan { wrapper, ..ServerPlan::default() }]).await?;
+        let admin = client.admin();
+        let sized = |batch_bytes_max| TopicConfig { batch_bytes_max, ..config(1) };
+        ensure!(admin.create_topic("t", sized((64 << 20) + 1)).await.is_err());
+        admin.create_topic("t", sized(50 << 20)).await?;
+
+        let mut smaller = servers.spus.remove(0).behind(["env", "PLIMSOLL_MEMORY=384MiB"]);
+        smaller.kill();
+        smaller.start()?;
         let producer = client.producer("t").build().await?;
         producer.send(Record::new(vec![1; 23 << 20])).await?.await?;
         let refused =
             producer.send(Record::new(vec![1; 25 << 20])).await?.await.err().context("it is too large")?;
         ensure!(refused.to_string().contains("the node's memory"), "{refused}");
+
+        admin.create_topic("fits", sized(24 << 20)).await?;
+        let refused = admin.create_topic("beyond", sized(25 << 20)).await.err().context("it is too large")?;
+        ensure!(refused.to_string().contains("give each node 400MiB"), "{refused}");
+        let alter = |batch_bytes_max| plimsoll_proto::v1::AlterTopicRequest {
+            name: "t".to_owned(),
+            batch_bytes_max: Some(batch_bytes_max),
+            ..Default::default()
+        };
+        ensure!(admin.alter_topic(alter(51 << 20)).await.is_err());
+        admin.alter_topic(alter(49 << 20)).await?;
         Ok(())
     }
 }

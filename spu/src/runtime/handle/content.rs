@@ -20,7 +20,7 @@ impl NodeHandle {
         let header = BatchHeader::parse(batch)?;
         let limit = self.memory().batch_bytes_max;
         if header.size_bytes > limit && header.size_bytes <= rules.batch_bytes_max {
-            return Err(BatchError::BeyondMemory { bytes: header.size_bytes, limit });
+            return Err(BatchError::BeyondMemory { bytes: header.size_bytes, limit: limit as u64 });
         }
         // Another compression may make the batch larger.
         let rules = TopicRules { batch_bytes_max: rules.batch_bytes_max.min(limit), ..rules };

@@ -153,6 +153,7 @@ impl ControlHandle<'_> {
             memory_limit: limit.map(|limit| limit.of.name().to_owned()).unwrap_or_default(),
             memory_limit_bytes: limit.map_or(0, |limit| limit.bytes),
             memory_available_bytes: limit.map_or(0, |limit| limit.available),
+            batch_bytes_max: plimsoll_proto::numbers::saturate(shared.parts.batch_bytes_max),
             open_files: files.open,
             open_files_max: files.most.unwrap_or(0),
             refuses_connections: files.refuses_connections,

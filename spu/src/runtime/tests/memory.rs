@@ -65,6 +65,7 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
         memory_limit: "/kept/small".to_owned(),
         memory_limit_bytes: 1000 << 20,
         memory_available_bytes: 10 << 20,
+        batch_bytes_max: 64 << 20,
         feature_level_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Default::default()
