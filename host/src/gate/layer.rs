@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::{Gate, LoginError, Permit, Proof, attempts, headers, user_at};
-use crate::net::Peer;
+use crate::net::{Peer, RequestOrigin};
 use crate::oidc::TokenError;
 
 /// Pause after which a server that has just started probably knows the users.
@@ -85,7 +85,8 @@ impl Gate {
 
     /// The client. Behind a trusted console, it has the address of the browser.
     fn peer_of<B>(&self, request: &Request<B>) -> Peer {
-        let mut peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
+        let of_grpc = request.extensions().get::<RequestOrigin>().map(|origin| &origin.peer);
+        let mut peer = of_grpc.or(request.extensions().get::<Peer>()).cloned().unwrap_or_default();
         if let Some((browser, console)) = headers::forwarded_for(request.headers()).zip(peer.address)
             && self.access().logins().trusted_proxies.iter().any(|trusted| is_within(console.ip(), trusted))
         {

@@ -39,11 +39,13 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
+use futures::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use self::dial::Dialler;
@@ -74,6 +76,21 @@ pub type NetFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
+/// Lets a call of gRPC close its connection.
+#[derive(Debug, Default)]
+pub(crate) struct Closer {
+    is_closed: AtomicBool,
+    reader: AtomicWaker,
+}
+
+/// The connection of a gRPC request, in its extensions.
+#[cfg(feature = "server")]
+#[derive(Clone, Debug)]
+pub struct RequestOrigin {
+    pub(crate) peer: Peer,
+    closer: Arc<Closer>,
+}
+
 /// One open connection.
 pub struct Io {
     inner: Box<dyn Duplex>,
@@ -81,6 +98,7 @@ pub struct Io {
     /// Bytes that were read to see how the other end begins. They are still to be read.
     ahead: BytesMut,
     stall: Stall,
+    closer: OnceLock<Arc<Closer>>,
     /// Set on connections that a listener accepted.
     place: Option<connections::Place>,
     /// True if HTTP requests go to a proxy, so they must have the whole URL.
@@ -105,6 +123,7 @@ impl Io {
             peer,
             ahead: BytesMut::new(),
             stall: Stall::default(),
+            closer: OnceLock::new(),
             place: None,
             #[cfg(feature = "server")]
             leads_to_proxy: false,
@@ -156,6 +175,12 @@ impl AsyncRead for Io {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Some(closer) = self.closer.get() {
+            closer.reader.register(cx.waker());
+            if closer.is_closed.load(Ordering::Acquire) {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            }
+        }
         let ahead = self.ahead.len().min(buf.remaining());
         if ahead > 0 {
             buf.put_slice(&self.ahead[..ahead]);
@@ -196,10 +221,19 @@ impl AsyncWrite for Io {
 
 #[cfg(feature = "server")]
 impl tonic::transport::server::Connected for Io {
-    type ConnectInfo = Peer;
+    type ConnectInfo = RequestOrigin;
 
     fn connect_info(&self) -> Self::ConnectInfo {
-        self.peer.clone()
+        RequestOrigin { peer: self.peer.clone(), closer: self.closer.get_or_init(Arc::default).clone() }
+    }
+}
+
+#[cfg(feature = "server")]
+impl RequestOrigin {
+    /// Ends the connection with all its calls.
+    pub(crate) fn close(&self) {
+        self.closer.is_closed.store(true, Ordering::Release);
+        self.closer.reader.wake();
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::tls::CertificateFacts;
 
-/// The other end of a connection, as far as it is known. gRPC handlers find it in the extensions of a request.
+/// The other end of a connection, as far as it is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// Its address.

@@ -70,9 +70,11 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<v1::ReplicateRequest>>,
     ) -> Result<Response<Responses>, Status> {
+        let origin = request.extensions().get().cloned();
         let answers = self.open_replicate(TaskGroup::default(), Box::pin(request.into_inner()));
         Ok(grpc::respond(
             stream::empty().boxed(),
+            origin,
             &self.host.tasks,
             self.node.memory().replication.clone(),
             answers,

@@ -56,6 +56,7 @@ impl v1::queue_server::Queue for QueueService {
         &self,
         request: Request<v1::TakeRecordsRequest>,
     ) -> Result<Response<v1::TakeRecordsResponse>, Status> {
+        let origin = request.extensions().get().cloned();
         let (node, permit, asked) = (&self.0.node, Permit::of(&request)?, request.into_inner());
         named(&permit, Operation::Group, &asked.group)?;
         let mut wanted = Vec::from_iter(partitions(&asked.partitions)?);
@@ -79,6 +80,7 @@ impl v1::queue_server::Queue for QueueService {
             futures::stream::iter([Ok(v1::TakeRecordsResponse { partitions, lock_ms: turn.lock_ms() })]);
         Ok(grpc::respond(
             Default::default(),
+            origin,
             &node.host().tasks,
             node.memory().answers.clone(),
             Box::pin(answer),

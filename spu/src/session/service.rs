@@ -121,8 +121,15 @@ impl v1::spu_server::Spu for SpuService {
         request: Request<Streaming<v1::FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
         let permit = Permit::of(&request)?;
+        let origin = request.extensions().get().cloned();
         let answers = self.open_fetch(TaskGroup::default(), permit, Box::pin(request.into_inner()));
-        Ok(grpc::respond(stream::empty().boxed(), &self.host.tasks, self.memory().answers.clone(), answers))
+        Ok(grpc::respond(
+            stream::empty().boxed(),
+            origin,
+            &self.host.tasks,
+            self.memory().answers.clone(),
+            answers,
+        ))
     }
 
     async fn list_offsets(

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes};
-use futures::{StreamExt as _, stream};
 use plimsoll_chaos::nemesis::memory_group::MemoryGroup;
 use plimsoll_client::{Client, Record, SpuId, StartAt, TopicConfig};
 use plimsoll_host::process::free_address;
@@ -16,6 +15,7 @@ use plimsoll_proto::{methods, v1};
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio_stream::wrappers::ReceiverStream;
 
 use super::{MIB, ONLINE_LIMIT, Pair, number};
 
@@ -215,8 +215,18 @@ async fn gather(host: &Host, pair: &mut Pair, kafka: &str) -> Result<Vec<Kind>> 
             round!(node, open => {
                 let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{node}"))?;
                 let mut spu = v1::spu_client::SpuClient::new(endpoint.initial_stream_window_size(64 << 10).connect().await?);
-                let _unread = spu.fetch(stream::iter([open]).chain(stream::pending())).await?;
-                Host::real().clock.sleep(Duration::from_secs(15)).await;
+                // The connection would outlive its round if the requests never ended.
+                let (requests, sent) = tokio::sync::mpsc::channel(1);
+                requests.send(open).await?;
+                let mut unread = spu.fetch(ReceiverStream::new(sent)).await?.into_inner();
+                let clock = Host::real().clock;
+                clock.sleep(Duration::from_secs(15)).await;
+                let ends = async {
+                    while unread.message().await?.is_some() {}
+                    Ok::<_, tonic::Status>(())
+                };
+                let end = clock.timeout(PAUSE, ends).await?.err().context("an error")?;
+                ensure!(!end.message().contains("reads nothing"), "the node has ended only the stream");
                 Ok(())
             }),
         ),

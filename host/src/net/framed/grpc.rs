@@ -29,10 +29,11 @@ use super::pieces::Pieces;
 use super::{Messages, frame};
 use crate::Tasks;
 use crate::memory::{Arrival, MemoryPart, SMALL_BYTES, STEP_BYTES, Share};
+use crate::net::RequestOrigin;
 
 /// Time for each step of a request to arrive.
 const STEP_MAX: Duration = Duration::from_secs(20);
-/// HTTP/2 gets copies of this size, two at a time. It keeps them even after their stream has given way.
+/// HTTP/2 gets copies of this size, two at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// A body in the extensions of its request or response.
@@ -117,8 +118,12 @@ async fn arrive(
 }
 
 /// Answers a call with `messages`, whose records hold memory of `part`. The client never gets `unused`.
+///
+/// A call that gives way closes the connection `origin`. hyper can't reset a stream that the client does not read, and would
+/// keep its bytes.
 pub fn respond<T, M: prost::Message + 'static>(
     unused: T,
+    origin: Option<RequestOrigin>,
     tasks: &Tasks,
     part: MemoryPart,
     messages: Messages<M>,
@@ -126,7 +131,7 @@ pub fn respond<T, M: prost::Message + 'static>(
     let (chunks, sent) = mpsc::channel(1);
     // A task of its own can give way while HTTP/2 asks for nothing.
     let task = tasks.spawn("grpc answers", async move {
-        let end = send_all(messages, &part, &chunks).await.err().unwrap_or_else(|| Status::ok(""));
+        let end = send_all(messages, &part, &chunks, origin).await.err().unwrap_or_else(|| Status::ok(""));
         let mut trailers = http::HeaderMap::new();
         if end.add_header(&mut trailers).is_ok() {
             // Sending fails if the client has gone.
@@ -146,6 +151,7 @@ async fn send_all<M: prost::Message>(
     mut messages: Messages<M>,
     part: &MemoryPart,
     chunks: &mpsc::Sender<Frame<Bytes>>,
+    origin: Option<RequestOrigin>,
 ) -> Result<(), Status> {
     let unwritten = MemoryPart::new(2 * CHUNK_BYTES);
     while let Some(message) = messages.try_next().await? {
@@ -159,7 +165,13 @@ async fn send_all<M: prost::Message>(
                 let chunk = unwritten.take(chunk.len()).await.attach(chunk);
                 chunks.send(Frame::data(chunk)).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
             };
-            part.unless_stalled(send).await.map_err(|error| Status::unavailable(error.to_string()))?;
+            if let Err(error) = part.unless_stalled(send).await {
+                origin
+                    .iter()
+                    .filter(|_| error.kind() == io::ErrorKind::TimedOut)
+                    .for_each(RequestOrigin::close);
+                return Err(Status::unavailable(error.to_string()));
+            }
         }
     }
     Ok(())
