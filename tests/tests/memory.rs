@@ -154,9 +154,12 @@ mod long_proof {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn no_crowd_of_clients_uses_up_the_memory_of_a_node() {
-        for threads in [2, 32] {
-            prove("crowd", async |host| Box::pin(crowd::prove(&host, threads)).await).await;
-        }
+        prove("crowd", async |host| Box::pin(crowd::prove(&host, 2)).await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_crowd_of_clients_uses_up_the_memory_of_a_node_with_many_threads() {
+        prove("crowd-threads", async |host| Box::pin(crowd::prove(&host, 32)).await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -353,12 +353,14 @@ pub(super) async fn prove(host: &Host, threads: u32) -> Result<String> {
     );
     drop(kinds);
 
+    // The pools keep 27 MiB of buffers. Each thread keeps the pages of its stack, and the free end of its heap.
+    let kept_mib = 40 + u64::from(threads);
     let deadline = host.clock.now() + Duration::from_secs(90);
     loop {
         let used = pair.metrics("plimsoll_memory_part_used_bytes{")?;
         let left_mib = pair.status_bytes("RssAnon:")? / MIB;
         if used.iter().all(|(part, bytes)| *bytes == 0.0 || part.contains("producers"))
-            && left_mib < idle_mib + 48
+            && left_mib < idle_mib + kept_mib
         {
             ensure!(
                 longest <= Duration::from_secs(1),
