@@ -16,11 +16,19 @@ use super::expiry::{self, Reading};
 use super::group::{Answer, Group, Heartbeat, Refused, Ticket, Told};
 use super::membership::{Membership, State, from_ms, to_ms};
 use super::membership_log::{MembershipLog, Note, Written};
+use super::visits::Visits;
 use super::workers::Workers;
 
 /// If more time than this passes between two turns, the coordinator itself was paused. Members are then not
 /// counted as late.
 const OWN_PAUSE_MIN: Duration = Duration::from_millis(500);
+/// Time from a request to the next visit of its group, and shortest pause between two visits. A visit looks at all
+/// members, so the requests of a large group share one.
+pub(super) const VISIT_SOON: Duration = Duration::from_millis(100);
+/// Longest pause between two visits of a group.
+const VISIT_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Most visits in one turn. Requests get their turn in between.
+const VISITS_AT_ONCE: usize = 64;
 /// Largest number of groups with members.
 pub(super) const GROUPS_MAX: usize = 10_000;
 /// Pause after which an unknown member may try again while a new coordinator waits for former members.
@@ -62,6 +70,7 @@ pub(super) struct Coordinator {
     /// Share groups. No other group has one of their names.
     pub(super) queues: Workers,
     log: MembershipLog,
+    pub(super) visits: Visits,
     turned_at: Option<Duration>,
 }
 
@@ -89,7 +98,13 @@ impl Coordinator {
                 }
             }
         }
+        this.visit_all(now);
         this
+    }
+
+    /// Must be called when the metadata has changed, because a topic may have other partitions now.
+    pub(super) fn visit_all(&mut self, now: Duration) {
+        self.groups.keys().chain(self.classic.keys()).for_each(|name| self.visits.plan(name, now));
     }
 
     pub(super) fn heartbeat(
@@ -135,9 +150,21 @@ impl Coordinator {
         commands
     }
 
-    /// Ends each change of a group: writes its state if the log is behind, and sends the answers that need not wait for
-    /// that. Forgets a group that nobody uses.
+    /// Ends each request that changes a group.
     pub(super) fn settle(
+        &mut self,
+        name: &str,
+        answers: Vec<classic::Answer>,
+        now: Duration,
+        image: &MetadataImage,
+    ) -> Vec<Command> {
+        self.visits.plan(name, now + VISIT_SOON);
+        self.update_log(name, answers, now, image)
+    }
+
+    /// Writes the state of a group if the log is behind, and sends the answers that need not wait for that. Forgets a group
+    /// that nobody uses.
+    fn update_log(
         &mut self,
         name: &str,
         answers: Vec<classic::Answer>,
@@ -238,25 +265,41 @@ impl Coordinator {
         (held, waiting.chain(self.log.let_go()).collect())
     }
 
-    /// Time passes: expires sessions and answers held heartbeats.
+    /// Time passes: visits the groups that are due.
     pub(super) fn tick(&mut self, now: Duration, image: &MetadataImage) -> Vec<Command> {
         let gap = self.turned_at.map_or(Duration::ZERO, |at| now.saturating_sub(at));
         self.turned_at = Some(now);
         self.queues.tick(now, if gap > OWN_PAUSE_MIN { gap } else { Duration::ZERO });
-        let mut commands = Vec::new();
-        let names: Vec<String> = self.groups.keys().cloned().collect();
-        for name in names {
-            if let Some(group) = self.groups.get_mut(&name) {
-                if gap > OWN_PAUSE_MIN {
-                    group.credit(gap);
-                    self.consumers.get_mut(&name).into_iter().for_each(|consumers| consumers.credit(gap));
-                }
-                group.expire(now);
-                commands.extend(in_words(group.answers(now, image)));
-            }
-            commands.extend(self.settle(&name, Vec::new(), now, image));
+        if gap > OWN_PAUSE_MIN {
+            self.groups.values_mut().for_each(|group| group.credit(gap));
+            self.consumers.values_mut().for_each(|consumers| consumers.credit(gap));
+            self.classic.values_mut().for_each(|group| group.credit(gap));
         }
-        commands.extend(self.tick_classic(now, gap.checked_sub(OWN_PAUSE_MIN).map(|_| gap), image));
+        let due: Vec<String> =
+            std::iter::from_fn(|| self.visits.take_due(now)).take(VISITS_AT_ONCE).collect();
+        due.iter().flat_map(|name| self.visit(name, now, image)).collect()
+    }
+
+    /// Expires the sessions of a group, answers its held requests, and plans its next visit.
+    fn visit(&mut self, name: &str, now: Duration, image: &MetadataImage) -> Vec<Command> {
+        let mut commands = Vec::new();
+        if let Some(group) = self.groups.get_mut(name) {
+            group.expire(now);
+            commands = in_words(group.answers(now, image));
+        }
+        let answers = self.classic.get_mut(name).map(|group| group.tick(now)).unwrap_or_default();
+        commands.extend(self.update_log(name, answers, now, image));
+        let of_members = match (self.groups.get(name), self.classic.get(name)) {
+            (Some(group), _) => {
+                [group.next_deadline(), self.consumers.get(name).and_then(Consumers::next_deadline)]
+            }
+            (None, Some(group)) => [group.next_deadline(), group.come_back_until()],
+            (None, None) if self.log.knows(name) => [None, None],
+            (None, None) => return commands,
+        };
+        let deadlines =
+            of_members.into_iter().flatten().chain(self.log.write_at(name).filter(|at| *at > now));
+        self.visits.plan(name, deadlines.fold(now + VISIT_PAUSE_MAX, Duration::min).max(now + VISIT_SOON));
         commands
     }
 
@@ -390,8 +433,7 @@ impl Coordinator {
 
     /// Time of the next [`Coordinator::tick`] that has something to do.
     pub(super) fn next_deadline(&self) -> Option<Duration> {
-        let classic = self.classic.values().filter_map(Classic::next_deadline);
-        self.groups.values().filter_map(Group::next_deadline).chain(classic).min()
+        self.visits.next()
     }
 }
 

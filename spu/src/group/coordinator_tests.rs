@@ -184,3 +184,34 @@ fn a_commit_from_before_a_partition_was_lost_and_given_back_is_refused() {
     assert_eq!(late.reason(), Reason::NotPartitionOwner);
     assert!(coordinator.may_commit("g", "a", order(again, 3), &mine).is_ok());
 }
+
+#[test]
+fn a_turn_visits_only_the_groups_that_are_due_and_each_deadline_is_kept() {
+    let image = MetadataImage::empty();
+    let ms = Duration::from_millis;
+    let mut coordinator = Coordinator::new(1, &BTreeMap::new(), ms(0));
+    for ticket in 0..1000 {
+        let name = format!("g{ticket}");
+        coordinator.heartbeat(&name, beat("a", 1, false), 0, ms(0), &image);
+        coordinator.noted(&name, Ok(Written::All), ms(0), &image);
+        let held = Heartbeat { member_epoch: 1, wait_max: ms(1000 + ticket), ..beat("a", 2, false) };
+        assert_eq!(coordinator.heartbeat(&name, held, ticket, ms(0), &image), []);
+    }
+    let mut answered = Vec::new();
+    let mut turns = 0;
+    while let Some(due) = coordinator.next_deadline().filter(|due| *due < ms(2000)) {
+        turns += 1;
+        // The thread never sleeps long.
+        coordinator.turned_at = Some(due);
+        for command in coordinator.tick(due, &image) {
+            let Command::Answer(ticket, Ok(_)) = command else { panic!("{command:?}") };
+            assert_eq!(due, ms(1000 + ticket));
+            answered.push(ticket);
+        }
+    }
+    assert!(answered.into_iter().eq(0..1000));
+    assert_eq!(turns, 1000 + 1000_usize.div_ceil(VISITS_AT_ONCE));
+    assert!(coordinator.next_deadline() > Some(ms(5000)), "nothing is due before the sessions end");
+    coordinator.visit_all(ms(2000));
+    assert_eq!(coordinator.next_deadline(), Some(ms(2000)));
+}

@@ -75,6 +75,14 @@ pub(super) struct Member {
     told_sequence: u64,
 }
 
+impl Member {
+    /// The id of each of its topics, and the number of partitions.
+    fn topic_sizes(&self, image: &MetadataImage) -> Vec<(Bytes, usize)> {
+        let topics = self.topics.iter().filter_map(|name| image.topic_by_name(stored_name(name)));
+        topics.map(|topic| (topic.topic_id.clone(), topic.partitions.len())).collect()
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Holder {
     member: String,
@@ -115,6 +123,7 @@ impl Group {
     ) -> Vec<Answer> {
         let mut answers = Vec::new();
         let id = beat.member_id.clone();
+        let holders = self.holders.len();
         match self.members.get_mut(&id) {
             Some(member) if beat.sequence < member.sequence => {
                 return vec![(ticket, Err(Refused::Superseded))];
@@ -165,6 +174,11 @@ impl Group {
             answers.push((ticket, Ok(told)));
         } else if let Some(member) = self.members.get_mut(&id) {
             member.waiting = Some((ticket, now + beat.wait_max));
+            let told = member.told.clone();
+            let has_no_news = self.holders.len() == holders && told == Some(self.assigned(&id));
+            if has_no_news && !beat.wait_max.is_zero() && self.has_target_for(&id, image) {
+                return answers;
+            }
         }
         answers.extend(self.answers(now, image));
         answers
@@ -342,14 +356,16 @@ impl Group {
         self.retarget(image);
     }
 
+    /// True if the target was computed from the present topics of this member. A heartbeat then need not look at the others.
+    pub(super) fn has_target_for(&self, id: &str, image: &MetadataImage) -> bool {
+        let sizes = self.members.get(id).map(|member| member.topic_sizes(image));
+        self.wait_until.is_none() && self.wanted.get(id) == sizes.as_ref()
+    }
+
     fn retarget(&mut self, image: &MetadataImage) {
-        // This runs with every request, so it does not look at single partitions unless something has changed.
-        let sizes = |member: &Member| -> Vec<(Bytes, usize)> {
-            let topics = member.topics.iter().filter_map(|name| image.topic_by_name(stored_name(name)));
-            topics.map(|topic| (topic.topic_id.clone(), topic.partitions.len())).collect()
-        };
+        // This runs with every visit, so it does not look at single partitions unless something has changed.
         let wanted: BTreeMap<_, _> =
-            self.members.iter().map(|(id, member)| (id.clone(), sizes(member))).collect();
+            self.members.iter().map(|(id, member)| (id.clone(), member.topic_sizes(image))).collect();
         if wanted == self.wanted {
             return;
         }

@@ -16,7 +16,7 @@ use plimsoll_proto::v1;
 
 use super::classic::{Answer, Classic, JoinRequest, Refusal, SyncRequest, assigned};
 use super::consumer::{ConsumerBeat, Consumers, FIRST_EPOCH};
-use super::coordinator::{Command, Coordinator, GROUPS_MAX, MEMBERS_MAX};
+use super::coordinator::{Command, Coordinator, GROUPS_MAX, MEMBERS_MAX, VISIT_SOON};
 use super::description::KafkaGroup;
 use super::group::{Group, Ticket};
 
@@ -64,10 +64,11 @@ impl Coordinator {
     }
 
     /// Finds a group. A group without members becomes a classic one.
-    fn find(&mut self, name: &str) -> Result<Found<'_>, Refusal> {
+    fn find(&mut self, name: &str, now: Duration) -> Result<Found<'_>, Refusal> {
         if self.queues.has(name) {
             return Err(Refusal::InconsistentProtocol);
         }
+        self.visits.plan(name, now + VISIT_SOON);
         if self.consumers.get(name).is_some_and(|consumers| consumers.count() > 0) {
             let found = self.groups.get_mut(name).zip(self.consumers.get_mut(name));
             return found
@@ -93,7 +94,7 @@ impl Coordinator {
         now: Duration,
         image: &MetadataImage,
     ) -> Vec<Command> {
-        let answers = match self.find(name) {
+        let answers = match self.find(name, now) {
             Ok(Found::Classic(group))
                 if group.members.len() >= MEMBERS_MAX && !group.members.contains_key(&asked.member_id) =>
             {
@@ -116,7 +117,7 @@ impl Coordinator {
         now: Duration,
         image: &MetadataImage,
     ) -> Vec<Command> {
-        let answers = match self.find(name) {
+        let answers = match self.find(name, now) {
             Ok(Found::Classic(group)) => group.sync(asked, ticket, now),
             Ok(Found::Consumer(group, consumers)) => {
                 vec![Answer::Synced(ticket, consumers.sync(group, asked, now, image))]
@@ -127,7 +128,7 @@ impl Coordinator {
     }
 
     pub(super) fn beat(&mut self, name: &str, member: &KafkaMember, now: Duration) -> Result<(), Refusal> {
-        match self.find(name)? {
+        match self.find(name, now)? {
             Found::Classic(group) => {
                 group.beat(&member.id, member.instance_id.as_deref(), member.generation, now)
             }
@@ -143,7 +144,7 @@ impl Coordinator {
         now: Duration,
         image: &MetadataImage,
     ) -> Vec<Command> {
-        let left = self.find(name).and_then(|found| match found {
+        let left = self.find(name, now).and_then(|found| match found {
             Found::Classic(group) => group.leave(&member.id, member.instance_id.as_deref(), now),
             Found::Consumer(group, consumers) => {
                 consumers.leave(group, member, now, image).map(|()| Vec::new())
@@ -248,7 +249,7 @@ impl Coordinator {
                 Err(Refusal::UnknownMember) if self.waits(name) => return Err(Refusal::NotHeardYet),
                 checked => checked?,
             }
-        } else if let Found::Classic(group) = self.find(name)? {
+        } else if let Found::Classic(group) = self.find(name, now)? {
             group.may_commit(&member.id, member.instance_id.as_deref(), member.generation, now)?;
         }
         let epoch = |partition| match (self.groups.get(name), self.classic.get(name)) {
@@ -272,26 +273,6 @@ impl Coordinator {
     /// True if members of a former coordinator may still come back to a group that is not a classic one.
     fn waits(&self, name: &str) -> bool {
         self.groups.get(name).is_some_and(|group| group.wait_until.is_some())
-    }
-
-    /// Time passes. `paused` is the time for which the coordinator itself did not run.
-    pub(super) fn tick_classic(
-        &mut self,
-        now: Duration,
-        paused: Option<Duration>,
-        image: &MetadataImage,
-    ) -> Vec<Command> {
-        let names: Vec<String> = self.classic.keys().cloned().collect();
-        let mut commands = Vec::new();
-        for name in names {
-            let Some(group) = self.classic.get_mut(&name) else { continue };
-            if let Some(paused) = paused {
-                group.credit(paused);
-            }
-            let answers = group.tick(now);
-            commands.extend(self.settle(&name, answers, now, image));
-        }
-        commands
     }
 
     /// A group as Kafka's tools show it. `None` if only the log can tell.

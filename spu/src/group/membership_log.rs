@@ -76,6 +76,11 @@ impl MembershipLog {
         self.entries.contains_key(name)
     }
 
+    /// The time before which a refused write is not repeated.
+    pub(super) fn write_at(&self, name: &str) -> Option<Duration> {
+        self.entries.get(name).map(|entry| entry.write_at)
+    }
+
     /// True if a new coordinator would surely wait for all members of the group, because the log does not list them.
     pub(super) fn makes_wait(&self, name: &str) -> bool {
         let waits = |note: Note| note.has_members && !note.lists_members;

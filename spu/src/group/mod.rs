@@ -42,6 +42,7 @@ mod request;
 mod service;
 mod share_group;
 mod thread;
+mod visits;
 mod workers;
 
 pub use assign::Assignor;

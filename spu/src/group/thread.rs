@@ -136,6 +136,8 @@ pub(super) struct GroupThread {
     held: BTreeMap<Ticket, oneshot::Sender<Result<Told, ErrorDetail>>>,
     /// Held requests of Kafka clients.
     pub(super) waiting: Waiting,
+    /// Time of the next search for held requests whose clients have gone.
+    forget_gone_at: Duration,
     next_ticket: Ticket,
     under_way: FuturesUnordered<BoxFuture<'static, Done>>,
     expiry: Expiry,
@@ -157,6 +159,7 @@ pub(super) fn start(
         image: node.metadata(),
         held: BTreeMap::new(),
         waiting: Waiting::default(),
+        forget_gone_at: Duration::ZERO,
         next_ticket: 0,
         under_way: FuturesUnordered::new(),
         expiry: Expiry::new(offsets_retention, host.clock.now()),
@@ -212,6 +215,9 @@ impl GroupThread {
             .partition(|(partition, kept)| led.get(partition) == Some(&kept.led));
         self.led = stay;
         self.let_go(gone);
+        for coordinator in self.led.values_mut().filter_map(|here| here.coordinator.as_mut()) {
+            coordinator.visit_all(self.host.clock.now());
+        }
         for (partition, led) in led {
             if let Entry::Vacant(vacant) = self.led.entry(partition) {
                 vacant.insert(Led { led, coordinator: None, is_expiring: false });
@@ -383,8 +389,11 @@ impl GroupThread {
         for (led, commands) in all {
             self.obey(led, commands);
         }
-        self.held.retain(|_, reply| !reply.is_closed());
-        self.waiting.forget_gone();
+        if now >= self.forget_gone_at {
+            self.forget_gone_at = now + IDLE;
+            self.held.retain(|_, reply| !reply.is_closed());
+            self.waiting.forget_gone();
+        }
     }
 
     pub(super) fn obey(&mut self, led: LedOffsets, commands: Vec<Command>) {

@@ -16,6 +16,8 @@ use super::{Assignor, ConsumerGroup, ConsumerGroupMember, ConsumerTold, Refusal,
 
 /// Longer than a write to the offset store and a read of it may take together.
 const STORE_LAG_MAX: Duration = Duration::from_secs(30);
+/// Pause between two looks at all workers.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A heartbeat of a worker.
 #[derive(Clone, Debug, Default)]
@@ -149,6 +151,9 @@ impl Workers {
 
     /// Removes silent workers. `paused` is the time for which the coordinator itself did not run.
     pub(super) fn tick(&mut self, now: Duration, paused: Duration) {
+        if paused.is_zero() && now < self.ticked_at + LOOK_EVERY {
+            return;
+        }
         self.ticked_at = now;
         self.changed_at.retain(|_, at| {
             *at = now.min(*at + paused);

@@ -106,7 +106,12 @@ impl Consumers {
         if beat.pattern.is_some() {
             self.matches.retain(|pattern| self.members.values().any(|member| member.pattern == pattern));
         }
-        self.retarget(group, now, image);
+        let is_routine = beat.epoch > 0 && self.followed.is_some() && self.members.get(id) == before.as_ref();
+        if is_routine && group.has_target_for(id, image) {
+            self.follow_target(group);
+        } else {
+            self.retarget(group, now, image);
+        }
         let nothing = BTreeSet::new();
         let owned = if beat.epoch == 0 { Some(&nothing) } else { beat.owned.as_ref() };
         let told = self.reconcile(group, id, beat.epoch, owned, now)?;
@@ -308,6 +313,10 @@ impl Consumers {
 
     /// Catches up with the group: removes members whose session or rebalance timeout has passed, and notices a new target.
     pub(super) fn follow(&mut self, group: &mut Group, now: Duration, image: &MetadataImage) {
+        // The loss of a member gives the group a new epoch.
+        if self.followed == Some(group.epoch) && self.next_deadline().is_none_or(|due| due >= now) {
+            return;
+        }
         let is_lost = |id: &&String| {
             !group.members.contains_key(*id) || self.due.get(*id).is_some_and(|due| *due < now)
         };
@@ -318,6 +327,11 @@ impl Consumers {
         } else {
             self.retarget(group, now, image);
         }
+    }
+
+    /// The first time after which a member is removed, unless it gives up partitions or joins again.
+    pub(super) fn next_deadline(&self) -> Option<Duration> {
+        self.due.values().min().copied()
     }
 
     /// The coordinator itself was paused. That time does not count against the members.
