@@ -45,7 +45,7 @@ pub struct MemoryParts {
     pub answers: MemoryPart,
     /// Records between nodes. Without room, answers shrink.
     pub replication: MemoryPart,
-    /// The state of idempotent producers.
+    /// The state of idempotent producers. The volumes divide it, and keep within it by themselves.
     pub producers: MemoryPart,
     /// Size of the largest batch that the node takes from a producer.
     pub batch_bytes_max: usize,

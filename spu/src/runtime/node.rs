@@ -10,6 +10,7 @@ use plimsoll_host::memory::MemoryParts;
 use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_storage::fs::{DiskError, SharedDisk};
+use plimsoll_storage::log::PRODUCER_MEMORY_BYTES;
 use plimsoll_storage::space::MarkSettings;
 use plimsoll_storage::volume::{OpenError, VolumeSettings};
 use tokio::sync::{mpsc, oneshot};
@@ -140,6 +141,7 @@ impl Node {
             return Err(NodeError::NoVolume);
         }
         let parts = MemoryParts::of(settings.tuning.memory_bytes, settings.tuning.in_flight_bytes_max);
+        let producers_max = parts.producers.size() / PRODUCER_MEMORY_BYTES;
         let shared = Arc::new(Shared::new(settings.spu_id, settings.cluster_id, settings.missing, parts));
         let (control, requests) = mpsc::channel(CONTROL_QUEUE);
         let log_budget = LogBudget::new();
@@ -156,6 +158,7 @@ impl Node {
                     marks: settings.tuning.marks,
                     dirty_bytes_max: settings.tuning.dirty_bytes_max,
                     open_logs_max: settings.tuning.open_logs_max,
+                    producers_max,
                     reserve_bytes: settings.tuning.reserve_bytes,
                     retention_interval: settings.tuning.retention_interval,
                     ..VolumeSettings::new(settings.cluster_id, settings.spu_id, VolumeId(host.random.id16()))

@@ -110,6 +110,10 @@ impl VolumeLocation {
             AppendError::UnknownProducer => {
                 ErrorDetail::not_written(Reason::UnknownProducer, error.to_string())
             }
+            // A pause would keep a Kafka client from all its partitions on this node.
+            AppendError::TooManyProducers => {
+                ErrorDetail::not_written(Reason::MemoryPressure, error.to_string())
+            }
             AppendError::StaleEpoch { .. } => {
                 ErrorDetail::not_written(Reason::StaleLeaderEpoch, error.to_string()).retry_after(SHORT_RETRY)
             }

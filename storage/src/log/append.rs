@@ -152,11 +152,11 @@ impl PartitionLog {
             if let Some(epoch) = header.leader_epoch {
                 self.epochs.wrote(epoch, header.base_offset);
             }
-            self.producers.record(header);
+            self.producers.record_at(header, env.wall_ms);
         }
         self.checkpoint.outdate();
         let log_end = self.offsets().log_end();
-        self.producers.expire(log_end, env.wall_ms);
+        self.producers.expire(env.wall_ms);
         Ok(Appended { base_offset, end_offset: log_end, log_end, duplicate: false })
     }
 

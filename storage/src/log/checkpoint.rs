@@ -212,10 +212,14 @@ impl Checkpoint {
     }
 }
 
+/// Encodes the latest producers that fit into a checkpoint. The others count as forgotten.
 pub(super) fn encode_producers(out: &mut Vec<u8>, producers: &Producers) {
-    out.put_i64(producers.knowledge().to_stored());
-    out.put_u32(count(producers.iter().count()));
-    for (id, producer) in producers.iter() {
+    let left_out = producers.beyond_checkpoint();
+    let mut knowledge = producers.knowledge();
+    left_out.iter().for_each(|id| knowledge.on_forgotten(*id));
+    out.put_i64(knowledge.to_stored());
+    out.put_u32(count(producers.iter().count() - left_out.len()));
+    for (id, producer) in producers.iter().filter(|(id, _)| !left_out.contains(id)) {
         out.put_i64(id.0);
         out.put_i16(producer.epoch.0);
         let has_older = if producer.earlier == Earlier::None { 0 } else { HAS_OLDER };
@@ -277,7 +281,8 @@ pub(super) fn decode_producers(from: &mut &[u8], producers_max: usize) -> Option
             }
         }
         let is_in_transaction = flags & IS_IN_TRANSACTION != 0;
-        producers.insert(id, Producer { epoch, earlier, batches, marker, is_in_transaction });
+        producers
+            .insert(id, Producer { earlier, batches, marker, is_in_transaction, ..Producer::new(epoch) });
     }
     Some(producers)
 }

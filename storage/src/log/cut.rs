@@ -4,8 +4,9 @@ use plimsoll_proto::ids::{Offset, ProducerId};
 
 use super::checkpoint::decode_producers;
 use super::head::Head;
+use super::producers::RETRIES_MS;
 use super::removal::{Removal, What};
-use super::{Env, Fit, HeadSearch, Overrun, PartitionLog, TrimmedBy, replay};
+use super::{Env, Fit, HeadSearch, Overrun, PartitionLog, TIME_UNKNOWN, TrimmedBy, replay};
 use crate::fs::{DiskError, unless_full};
 use crate::space::SegmentFacts;
 
@@ -177,12 +178,20 @@ impl PartitionLog {
         env: &mut Env<'_>,
         lost: &[ProducerId],
     ) -> Result<(), DiskError> {
-        let mut producers = replay::producers(&mut self.segments, env, &self.producers)?;
+        let mut producers = replay::producers(&mut self.segments, env, &self.producers, 0)?;
         if self.log_start > Offset::ZERO {
             producers.miss_unless_found(lost);
         }
         self.producers = producers;
         self.checkpoint.outdate();
+        Ok(())
+    }
+
+    /// Finds the producers that were not idle at cluster time `at_ms`, and for which the checkpoint of that time had no room.
+    pub(crate) fn find_recent_producers(&mut self, env: &mut Env<'_>, at_ms: u64) -> Result<(), DiskError> {
+        let from_ms = if at_ms == TIME_UNKNOWN { 0 } else { at_ms.saturating_sub(RETRIES_MS) };
+        let found = replay::producers(&mut self.segments, env, &self.producers, from_ms)?;
+        self.producers.adopt_missing(&found);
         Ok(())
     }
 

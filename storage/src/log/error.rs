@@ -50,6 +50,11 @@ pub enum AppendError {
     /// producer epoch.
     #[error("the log does not know this producer")]
     UnknownProducer,
+    /// The producer is new to this log, and producers that may still retry have taken the memory. Retry later.
+    #[error(
+        "too many producers have written in the last ten minutes; share producers, or give the node more memory"
+    )]
+    TooManyProducers,
     /// The producer has an open transaction that this batch does not belong to. Its marker must come first.
     #[error("the producer's transaction from offset {first_offset} is still open in this partition")]
     TransactionOpen {

@@ -59,6 +59,7 @@ pub(crate) use jobs::{CheckpointFile, Cuts, LogJob};
 pub(crate) use limits::{Fit, Overrun};
 pub use lost_markers::LostMarkers;
 use pace::RollPace;
+pub use producers::PRODUCER_MEMORY_BYTES;
 pub(crate) use producers::Producers;
 pub(crate) use removal::{Removal, remove_partition_files};
 pub(crate) use segments::Segments;
@@ -187,6 +188,25 @@ impl PartitionLog {
     /// The offsets, with their invariant asserted.
     pub(crate) fn offsets(&self) -> Offsets {
         Offsets::new(self.log_start, self.high_watermark, self.log_end(), self.durability.end())
+    }
+
+    pub(crate) fn producers(&self) -> &Producers {
+        &self.producers
+    }
+
+    /// Gives each producer without a known time that of its segment, or the present if its records are deleted.
+    pub(crate) fn bound_producer_times(&mut self, now_ms: u64) {
+        let appended_ms = |end| self.segments.appended_ms(end).filter(|_| end > self.log_start);
+        self.producers.bound_times(now_ms, appended_ms);
+    }
+
+    /// Lets the state of the producers give way. Returns the bytes of memory that this frees.
+    pub(crate) fn reduce_producers(&mut self, reduce: impl FnOnce(&mut Producers)) -> usize {
+        let before = self.producers.memory_bytes();
+        reduce(&mut self.producers);
+        let freed = before - self.producers.memory_bytes();
+        self.checkpoint.outdate_if(freed > 0);
+        freed
     }
 
     pub(crate) fn settings(&self) -> &LogSettings {

@@ -11,13 +11,16 @@ use crate::segment::{Expect, WalkEnd};
 
 /// Records may be missing, through damage or between the end of a file and a log start behind it. The state from before such
 /// a gap is dropped, because it may not be the latest. If all batches of a producer are trimmed, its state comes from `known`.
+///
+/// Skips the segments that got their last append before cluster time `from_ms`.
 pub(super) fn producers(
     segments: &mut Segments,
     env: &mut Env<'_>,
     known: &Producers,
+    from_ms: u64,
 ) -> Result<Producers, DiskError> {
     let mut producers = known.emptied();
-    for segment in segments.sealed() {
+    for segment in segments.sealed().iter().skip_while(|segment| segment.last_append_ms < from_ms) {
         if segment.missing {
             producers.miss_all();
             continue;

@@ -534,6 +534,8 @@ impl Opening {
         });
         if self.rebuild {
             log.rebuild_producers(env, &self.lost)?;
+        } else if let Some(known) = self.known.as_ref().filter(|known| known.producers.fills_checkpoint()) {
+            log.find_recent_producers(env, known.active.last_append_ms)?;
         }
         let was_open = log.is_open();
         log.restore_transactions(env)?;

@@ -111,6 +111,7 @@ impl Volume {
     pub fn tick(&mut self, now: Duration, wall_ms: u64, guards: &ReplicaGuards) -> Vec<VolumeEvent> {
         self.cx.time.set(now, wall_ms);
         self.partitions.renew_watchlist(now);
+        self.partitions.logs.look_at_producers(&self.cx);
         if self.cx.space.level() == DiskLevel::Failed {
             self.cx.record_failure();
             return self.take_events();

@@ -241,7 +241,7 @@ fn recover(
 ) -> Result<(AllRecovered, bool), DiskError> {
     let capacity_bytes = capacity_bytes(settings, &disk.space()?);
     Detached { now, wall_ms: wall_ms.unwrap_or(TIME_UNKNOWN), capacity_bytes }.without_removals(disk, |env| {
-        let mut recovered = recover_all(env, settings.producers_max, report)?;
+        let mut recovered = recover_all(env, settings, report)?;
         let is_recorded =
             !report.page_cache_lost || recovered.logs.values_mut().all(|log| log.checkpoint(env).is_ok());
         if report.device_failed {

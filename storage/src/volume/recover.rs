@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use plimsoll_proto::ids::PartitionId;
 
-use super::{DamagedRange, OpenReport, TailCut};
+use super::logs::producers;
+use super::{DamagedRange, OpenReport, TailCut, VolumeSettings};
 use crate::fs::DiskError;
 use crate::log::{Env, PartitionLog};
 use crate::offsets::{OffsetStore, OpenedStore, is_store, open_store};
@@ -24,18 +25,31 @@ pub(crate) struct AllRecovered {
 /// The report names the partitions that can't be opened.
 pub(crate) fn recover_all(
     env: &mut Env<'_>,
-    producers_max: usize,
+    settings: &VolumeSettings,
     report: &mut OpenReport,
 ) -> Result<AllRecovered, DiskError> {
     let mut all = AllRecovered::default();
-    for entry in env.disk.list(PARTITIONS_DIR)? {
+    let mut producer_bytes = 0;
+    let entries = env.disk.list(PARTITIONS_DIR)?;
+    for entry in &entries {
         let Some(partition) = entry.name.parse::<PartitionId>().ok().filter(|_| entry.is_dir) else {
             report.unknown_entries += 1;
             continue;
         };
-        match recover_one(env, partition, producers_max, report) {
+        match recover_one(env, partition, settings.producers_max, report) {
             Ok(None) => {}
-            Ok(Some(Recovered::Log(log))) => drop(all.logs.insert(partition, *log)),
+            Ok(Some(Recovered::Log(log))) => {
+                producer_bytes += log.producers().memory_bytes();
+                all.logs.insert(partition, *log);
+                if producer_bytes > producers::bytes_max(settings) {
+                    producers::cut_back(
+                        all.logs.values_mut().collect(),
+                        entries.len(),
+                        &mut producer_bytes,
+                        settings,
+                    );
+                }
+            }
             Ok(Some(Recovered::Store(store))) => drop(all.stores.insert(partition, *store)),
             Err(error) => report.failed.push((partition, error)),
         }

@@ -44,7 +44,8 @@ pub struct VolumeSettings {
     pub open_logs_max: usize,
     /// Number of open files for reading sealed segments. Default 128, which the volumes share likewise.
     pub read_handles_max: usize,
-    /// Idempotent producers remembered in each log, as far as they fit into its checkpoint. Default 8,000.
+    /// Memory for the idempotent producers of all logs, in units of [`PRODUCER_MEMORY_BYTES`](crate::log::PRODUCER_MEMORY_BYTES).
+    /// Default 400,000, which the volumes share likewise.
     pub producers_max: usize,
     /// Memory for the keys of one cleaning pass, in bytes. A key takes about 30 bytes more than its length. A log with more dirty
     /// keys needs several passes. Default 96 MiB, which the volumes share likewise.
@@ -67,7 +68,7 @@ impl VolumeSettings {
             dirty_bytes_max: 64 << 20,
             open_logs_max: 256,
             read_handles_max: 128,
-            producers_max: 8000,
+            producers_max: 400_000,
             key_map_bytes_max: 96 << 20,
         }
     }
@@ -79,6 +80,7 @@ impl VolumeSettings {
         let share = |files: usize| (files / volumes.max(1)).max(OPEN_FILES_MIN);
         self.open_logs_max = share(self.open_logs_max);
         self.read_handles_max = share(self.read_handles_max);
+        self.producers_max /= volumes.max(1);
         self.key_map_bytes_max = (self.key_map_bytes_max / volumes.max(1)).max(KEY_MAP_BYTES_MIN);
         let volumes = saturate::<u64>(volumes.max(1));
         self.dirty_bytes_max = (self.dirty_bytes_max / volumes).max(DIRTY_BYTES_MIN);

@@ -20,6 +20,8 @@ pub(crate) struct VolumeView {
     pub(crate) reserve_bytes: u64,
     /// Bytes of records that the disk was not asked to write yet.
     pub(crate) unwritten_bytes: u64,
+    /// True if a new producer has lately found no memory.
+    pub(crate) refuses_producers: bool,
     pub(crate) samples_rejected: u64,
     /// Time of the last answer to the question for the free space.
     pub(crate) sampled_at: Duration,

@@ -50,7 +50,7 @@ enum State {
 /// Events.
 impl ProducerKnowledge {
     /// The log has dropped the state of this producer on purpose.
-    pub(super) fn on_forgotten(&mut self, id: ProducerId) {
+    pub(crate) fn on_forgotten(&mut self, id: ProducerId) {
         self.0 = match self.0 {
             State::Whole => State::ForgottenTo(id),
             State::ForgottenTo(to) => State::ForgottenTo(to.max(id)),

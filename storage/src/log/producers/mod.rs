@@ -4,8 +4,9 @@ mod knowledge;
 #[cfg(test)]
 mod model_tests;
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use plimsoll_proto::batch::{BatchHeader, IfUnknown, Marker, ProducerSequence, Sequence};
 use plimsoll_proto::ids::{Offset, ProducerEpoch, ProducerId};
@@ -17,15 +18,21 @@ use super::times::{UNKNOWN, since};
 
 /// Number of batches remembered for each producer, to detect duplicates.
 pub(crate) const BATCHES_KEPT: usize = 5;
-/// A producer may stay up to two steps longer than [`REMEMBERED_MS`].
+/// A producer may stay one step longer than [`REMEMBERED_MS`].
 const STEP_MS: u64 = 3_600_000;
-/// Size to which the state shrinks when it is too large, in bytes of a checkpoint. That is 2,500 producers with five
-/// batches each. A sixteenth more still fits into the largest checkpoint, beside all leader epochs.
-const STATE_BYTES_KEPT: usize = 225 << 10;
+/// A producer may retry for this long after its last batch. Afterwards it is *idle*.
+pub(super) const RETRIES_MS: u64 = 10 * 60_000;
+/// Memory of one producer in one log, with its place in the map.
+pub const PRODUCER_MEMORY_BYTES: usize = 280;
+/// The same after it has shrunk to its last batch.
+const SHRUNK_MEMORY_BYTES: usize = PRODUCER_MEMORY_BYTES - (BATCHES_KEPT - 1) * size_of::<KeptBatch>();
+/// Room for producers in the largest checkpoint, beside all leader epochs.
+const STORED_BYTES_MAX: usize = 225 << 10;
 /// Bytes of a producer, a batch and a marker in a checkpoint.
 const PRODUCER_BYTES: usize = 12;
 const BATCH_BYTES: usize = 16;
 const MARKER_BYTES: usize = 14;
+const LARGEST_STORED_BYTES: usize = PRODUCER_BYTES + BATCHES_KEPT * BATCH_BYTES + MARKER_BYTES;
 
 /// A batch that was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +82,9 @@ pub(crate) struct Producer {
     pub(crate) marker: Option<KeptMarker>,
     /// Neither its age nor the number of producers makes the log forget it then.
     pub(crate) is_in_transaction: bool,
+    /// Cluster time of its last batch or marker. It is not stored, so it is [`UNKNOWN`] after the log was read.
+    pub(crate) used_ms: u64,
+    pub(crate) is_shrunk: bool,
 }
 
 impl Producer {
@@ -85,6 +95,8 @@ impl Producer {
             batches: VecDeque::new(),
             marker: None,
             is_in_transaction: false,
+            used_ms: UNKNOWN,
+            is_shrunk: false,
         }
     }
 
@@ -112,6 +124,8 @@ impl Producer {
         } else if self.batches.is_empty() {
             self.earlier = if batch.base == Sequence::ZERO { Earlier::None } else { Earlier::Unknown };
         }
+        self.is_shrunk = false;
+        self.batches.reserve_exact(1);
         self.batches.push_back(KeptBatch {
             base_sequence: batch.base,
             records: header.offset_count(),
@@ -129,6 +143,7 @@ impl Producer {
             && self.batches.len() < former.batches.len()
         {
             self.batches.clone_from(&former.batches);
+            self.is_shrunk = false;
             self.earlier = former.earlier;
         }
     }
@@ -143,7 +158,23 @@ impl Producer {
         true
     }
 
-    fn state_bytes(&self) -> usize {
+    fn is_idle(&self, now_ms: u64) -> bool {
+        !self.is_in_transaction && since(self.used_ms, now_ms) >= RETRIES_MS
+    }
+
+    fn shrink(&mut self) {
+        if self.batches.len() > 1 {
+            self.batches = self.batches.split_off(self.batches.len() - 1);
+            self.earlier = Earlier::Unknown;
+        }
+        self.is_shrunk = true;
+    }
+
+    fn memory_bytes(&self) -> usize {
+        if self.is_shrunk { SHRUNK_MEMORY_BYTES } else { PRODUCER_MEMORY_BYTES }
+    }
+
+    fn stored_bytes(&self) -> usize {
         let entries = self.batches.len() + usize::from(matches!(self.earlier, Earlier::EndAt(_)));
         PRODUCER_BYTES + entries * BATCH_BYTES + self.marker.map_or(0, |_| MARKER_BYTES)
     }
@@ -164,17 +195,17 @@ pub(crate) enum SequenceCheck {
     Duplicate(KeptBatch),
 }
 
-/// All producers of a log. A producer is forgotten a day after its last batch. If there are too many, those with the
-/// oldest last batches are forgotten earlier.
+/// All producers of a log. A producer is forgotten a day after its last batch, or earlier if its volume needs the memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producers {
-    known: BTreeMap<ProducerId, Producer>,
+    /// Checkpoints and loans clone a log, and must not double its memory.
+    known: Arc<BTreeMap<ProducerId, Producer>>,
+    /// The limit of the whole volume. It also holds while this log is read.
     producers_max: usize,
-    /// Sum of [`Producer::state_bytes`].
-    state_bytes: usize,
-    /// Cluster times, a step apart, each with the end of the log at that time. They tell the age of a batch. They are not
-    /// stored, so the day begins again when the log is opened.
-    ends: VecDeque<(u64, Offset)>,
+    /// Sum of [`Producer::memory_bytes`].
+    memory_bytes: usize,
+    /// Cluster time of the last search for producers that are a day old.
+    expired_ms: Option<u64>,
     knowledge: ProducerKnowledge,
 }
 
@@ -186,10 +217,10 @@ impl Producers {
     /// A state without producers, to which those of a checkpoint are added.
     pub(super) fn knowing(producers_max: usize, knowledge: ProducerKnowledge) -> Self {
         Self {
-            known: BTreeMap::new(),
+            known: Arc::default(),
             producers_max: producers_max.max(1),
-            state_bytes: 0,
-            ends: VecDeque::new(),
+            memory_bytes: 0,
+            expired_ms: None,
             knowledge,
         }
     }
@@ -205,7 +236,7 @@ impl Producers {
     /// Notes which producers have an open transaction, after the log was opened or shortened. A transaction whose records
     /// all lie before `log_start` stays open until its marker comes.
     pub(crate) fn keep_only_open(&mut self, log_start: Offset, is_open: impl Fn(ProducerId) -> bool) {
-        for (id, producer) in &mut self.known {
+        for (id, producer) in Arc::make_mut(&mut self.known) {
             let is_deleted = producer.is_in_transaction && producer.end_offset() <= log_start;
             producer.is_in_transaction = is_deleted || is_open(*id);
         }
@@ -221,8 +252,9 @@ impl Producers {
     }
 
     pub(crate) fn insert(&mut self, id: ProducerId, producer: Producer) {
-        self.state_bytes += producer.state_bytes();
-        self.state_bytes -= self.known.insert(id, producer).map_or(0, |replaced| replaced.state_bytes());
+        self.memory_bytes += producer.memory_bytes();
+        let replaced = Arc::make_mut(&mut self.known).insert(id, producer);
+        self.memory_bytes -= replaced.map_or(0, |replaced| replaced.memory_bytes());
         self.bound();
     }
 
@@ -266,10 +298,16 @@ impl Producers {
         }
     }
 
-    /// Remembers a batch that was appended.
+    /// Remembers a batch that was read from the log.
     pub(crate) fn record(&mut self, header: &BatchHeader) {
+        self.record_at(header, UNKNOWN);
+    }
+
+    /// Remembers a batch that was appended at this cluster time.
+    pub(crate) fn record_at(&mut self, header: &BatchHeader, now_ms: u64) {
         let Some(batch) = header.producer else { return };
-        let known = self.known.entry(batch.id).and_modify(|known| self.state_bytes -= known.state_bytes());
+        let known = Arc::make_mut(&mut self.known).entry(batch.id);
+        let known = known.and_modify(|known| self.memory_bytes -= known.memory_bytes());
         let known = known.or_insert_with(|| Producer::new(batch.epoch));
         match Marker::of(header) {
             Some(Marker { epoch, number, .. }) => {
@@ -278,52 +316,33 @@ impl Producers {
             None => known.take_batch(batch, header),
         }
         known.is_in_transaction = header.transactional && !header.control;
-        self.state_bytes += known.state_bytes();
+        known.used_ms = now_ms;
+        self.memory_bytes += known.memory_bytes();
         self.bound();
     }
 
-    /// Called after an append at cluster time `now_ms`. Forgets the producers that wrote nothing for a day.
-    pub(crate) fn expire(&mut self, log_end: Offset, now_ms: u64) {
-        if now_ms == UNKNOWN || self.ends.back().is_some_and(|(at, _)| since(*at, now_ms) < STEP_MS) {
+    /// Called after an append at cluster time `now_ms`. Forgets the producers that wrote nothing for a day. After the log
+    /// was opened, they have one step to come back.
+    pub(crate) fn expire(&mut self, now_ms: u64) {
+        if now_ms == UNKNOWN || self.expired_ms.is_some_and(|at_ms| since(at_ms, now_ms) < STEP_MS) {
             return;
         }
-        self.ends.push_back((now_ms, log_end));
         self.knowledge.on_append(now_ms, self.known.last_key_value().map(|(id, _)| *id));
-        while let Some(&(_, end)) = self.ends.front().filter(|(at, _)| since(*at, now_ms) >= REMEMBERED_MS) {
-            self.ends.pop_front();
-            self.known.retain(|id, producer| {
-                let stays = producer.end_offset() > end || producer.is_in_transaction;
-                if !stays {
-                    self.knowledge.on_forgotten(*id);
-                }
-                stays
-            });
-            self.count_bytes();
+        if self.expired_ms.replace(now_ms).is_some() {
+            self.forget(|_, producer| since(producer.used_ms, now_ms) >= REMEMBERED_MS);
         }
     }
 
-    /// Lets the state exceed its limits by a sixteenth. So one search for the oldest producers serves many appends.
+    /// Lets the state exceed its limit by a sixteenth. So one search for the oldest producers serves many batches.
     fn bound(&mut self) {
-        let is_far_over = |size: usize, limit: usize| size > limit.saturating_add(limit / 16);
-        if !is_far_over(self.known.len(), self.producers_max)
-            && !is_far_over(self.state_bytes, STATE_BYTES_KEPT)
-        {
-            return;
-        }
-        let idle = self.iter().filter(|(_, producer)| !producer.is_in_transaction);
-        let mut by_age: Vec<_> = idle.map(|(id, producer)| (producer.end_offset(), id)).collect();
-        by_age.sort_unstable();
-        for (_, id) in by_age {
-            if self.known.len() <= self.producers_max && self.state_bytes <= STATE_BYTES_KEPT {
-                break;
-            }
-            self.state_bytes -= self.known.remove(&id).map_or(0, |forgotten| forgotten.state_bytes());
-            self.knowledge.on_forgotten(id);
+        let bytes_max = self.producers_max * PRODUCER_MEMORY_BYTES;
+        if self.memory_bytes > bytes_max + bytes_max / 16 {
+            self.keep_latest(bytes_max);
         }
     }
 
     fn count_bytes(&mut self) {
-        self.state_bytes = self.known.values().map(Producer::state_bytes).sum();
+        self.memory_bytes = self.known.values().map(Producer::memory_bytes).sum();
     }
 
     /// Forgets batches that end beyond `to`. Returns the producers that have no known batch left. Older
@@ -331,7 +350,7 @@ impl Producers {
     #[must_use]
     pub(crate) fn truncate_tail(&mut self, to: Offset) -> Vec<ProducerId> {
         let mut lost = Vec::new();
-        self.known.retain(|id, producer| {
+        Arc::make_mut(&mut self.known).retain(|id, producer| {
             let had_batches = !producer.batches.is_empty();
             let keeps_marker = !producer.truncate_tail(to);
             if had_batches && producer.batches.is_empty() {
@@ -340,14 +359,13 @@ impl Producers {
             if had_batches { !producer.batches.is_empty() } else { keeps_marker }
         });
         self.count_bytes();
-        self.ends.iter_mut().for_each(|(_, end)| *end = to.min(*end));
         lost
     }
 
     /// The state for a copy of the log that starts at `start`. The copy learns the rest from its batches.
     pub(crate) fn before(&self, start: Offset) -> Self {
-        let mut before = Self { ends: VecDeque::new(), ..self.clone() };
-        for producer in before.known.values_mut() {
+        let mut before = self.clone();
+        for producer in Arc::make_mut(&mut before.known).values_mut() {
             let oldest = producer.batches.front().copied().filter(|_| producer.earlier != Earlier::None);
             producer.truncate_tail(start);
             if let Some(oldest) = oldest.filter(|_| producer.batches.is_empty()) {
@@ -356,8 +374,83 @@ impl Producers {
             }
             producer.is_in_transaction = false;
         }
-        before.count_bytes();
         before
+    }
+}
+
+/// The ways in which the state gives way. `volume::logs::producers` decides when.
+impl Producers {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// Corrects the times that are unknown or lie in the future. `appended_ms` tells the latest time at which the log can
+    /// have got an offset.
+    pub(super) fn bound_times(&mut self, now_ms: u64, appended_ms: impl Fn(Offset) -> Option<u64>) {
+        for producer in
+            Arc::make_mut(&mut self.known).values_mut().filter(|producer| producer.used_ms > now_ms)
+        {
+            producer.used_ms = appended_ms(producer.end_offset()).map_or(now_ms, |at_ms| at_ms.min(now_ms));
+        }
+    }
+
+    /// Shrinks each idle producer to its last batch.
+    pub(crate) fn shrink_idle(&mut self, now_ms: u64) {
+        let known = Arc::make_mut(&mut self.known).values_mut();
+        known.filter(|producer| producer.is_idle(now_ms)).for_each(Producer::shrink);
+        self.count_bytes();
+    }
+
+    /// The time of the last batch of each idle producer, and its memory.
+    pub(crate) fn idle(&self, now_ms: u64) -> impl Iterator<Item = (u64, usize)> {
+        let idle = self.known.values().filter(move |producer| producer.is_idle(now_ms));
+        idle.map(|producer| (producer.used_ms, producer.memory_bytes()))
+    }
+
+    /// Forgets the idle producers whose last batch came before cluster time `before_ms`.
+    pub(crate) fn forget_idle(&mut self, before_ms: u64, now_ms: u64) {
+        self.forget(|_, producer| producer.used_ms < before_ms && producer.is_idle(now_ms));
+    }
+
+    /// Forgets the producers with the oldest last batches, idle or not, until the others fit into this memory.
+    pub(crate) fn keep_latest(&mut self, bytes_max: usize) {
+        let oldest = self.oldest_beyond(bytes_max, Producer::memory_bytes);
+        self.forget(|id, _| oldest.contains(&id));
+    }
+
+    /// The producers for which a checkpoint has no room.
+    pub(super) fn beyond_checkpoint(&self) -> BTreeSet<ProducerId> {
+        self.oldest_beyond(STORED_BYTES_MAX, Producer::stored_bytes)
+    }
+
+    /// True if the checkpoint with this state may have had no room for further producers.
+    pub(crate) fn fills_checkpoint(&self) -> bool {
+        self.known.values().map(Producer::stored_bytes).sum::<usize>() + LARGEST_STORED_BYTES
+            > STORED_BYTES_MAX
+    }
+
+    fn oldest_beyond(&self, bytes_max: usize, size: fn(&Producer) -> usize) -> BTreeSet<ProducerId> {
+        let mut bytes: usize = self.known.values().map(size).sum();
+        let mut by_age: Vec<_> =
+            self.iter().filter(|(_, producer)| bytes > bytes_max && !producer.is_in_transaction).collect();
+        by_age.sort_unstable_by_key(|(id, producer)| Reverse((producer.end_offset(), *id)));
+        let mut oldest = BTreeSet::new();
+        while let Some((id, producer)) = by_age.pop().filter(|_| bytes > bytes_max) {
+            bytes -= size(producer);
+            oldest.insert(id);
+        }
+        oldest
+    }
+
+    fn forget(&mut self, goes: impl Fn(ProducerId, &Producer) -> bool) {
+        Arc::make_mut(&mut self.known).retain(|id, producer| {
+            let stays = producer.is_in_transaction || !goes(*id, producer);
+            if !stays {
+                self.knowledge.on_forgotten(*id);
+            }
+            stays
+        });
+        self.count_bytes();
     }
 }
 
@@ -371,13 +464,12 @@ impl Producers {
 
     /// The log has a hole that ends at `end`. Only a batch behind the hole proves the sequence of its producer.
     pub(crate) fn miss_before(&mut self, end: Offset) {
-        for producer in self.known.values_mut() {
+        for producer in Arc::make_mut(&mut self.known).values_mut() {
             if producer.batches.back().is_none_or(|last| last.base_offset < end) {
                 producer.batches.clear();
                 producer.earlier = Earlier::Unknown;
             }
         }
-        self.count_bytes();
         self.knowledge.on_missed();
     }
 
@@ -404,8 +496,8 @@ impl Producers {
 
     /// Ends the reading: copies the producers and the batches of the former state that it has not found.
     pub(crate) fn adopt_missing(&mut self, former: &Self) {
-        for (id, producer) in &former.known {
-            let found = self.known.entry(*id).or_insert_with(|| producer.clone());
+        for (id, producer) in former.iter() {
+            let found = Arc::make_mut(&mut self.known).entry(id).or_insert_with(|| producer.clone());
             found.adopt_older_batches(producer);
         }
         self.count_bytes();
@@ -420,7 +512,7 @@ impl Producers {
         };
         // This comes first, because the insertions may make the log forget producers.
         self.knowledge.on_told(leader.knowledge);
-        for (id, mut theirs) in leader.known {
+        for (id, mut theirs) in Arc::unwrap_or_clone(leader.known) {
             if let Some(own) = self.known.get(&id) {
                 if extent(own) >= extent(&theirs) {
                     continue;
@@ -566,33 +658,38 @@ mod tests {
     #[test]
     fn a_producer_is_remembered_for_a_day() {
         let mut producers = Producers::new(10);
-        producers.record(&header(batch(1, 0, 0), 0, 1));
-        producers.expire(Offset::new(1).unwrap(), UNKNOWN);
+        producers.record_at(&header(batch(1, 0, 0), 0, 1), 0);
+        producers.expire(UNKNOWN);
         for hour in 0..=24 {
             assert_eq!(producers.iter().next().unwrap().0, ProducerId(1), "before hour {hour}");
-            let busy = header(batch(2, 0, hour), u64::try_from(hour).unwrap() + 1, 1);
-            producers.record(&busy);
-            producers.expire(busy.end_offset(), u64::try_from(hour).unwrap() * STEP_MS);
+            let hours = u64::try_from(hour).unwrap();
+            producers.record_at(&header(batch(2, 0, hour), hours + 1, 1), hours * STEP_MS);
+            producers.expire(hours * STEP_MS);
         }
         assert_eq!(producers.check(&batch(1, 0, 1), 1, FIRST), Err(AppendError::UnknownProducer));
         assert_eq!(producers.check(&batch(2, 0, 25), 1, FIRST), Ok(SequenceCheck::Next));
     }
 
     #[test]
-    fn the_latest_producers_stay_and_fit_into_a_checkpoint() {
+    fn a_checkpoint_has_the_latest_producers_and_shows_if_it_may_lack_others() {
+        use crate::log::checkpoint::{decode_producers, encode_producers};
         const BESIDE_PRODUCERS: usize = 200 + 1024 * 12;
-        for (batches, promised) in [(1, 8000), (5, 2500)] {
-            let (mut producers, mut offsets) = (Producers::new(8000), 0..);
-            for id in 1..=10_000 {
+        for (batches, count, promised) in [(1, 10_000, 8000), (5, 10_000, 2500), (5, 2000, 2000)] {
+            let mut producers = Producers::new(10_000);
+            let mut offsets = 0..;
+            for id in 1..=count {
                 for sequence in 0..batches {
                     producers.record(&header(batch(id, 0, sequence), offsets.next().unwrap(), 1));
                 }
-                assert!(producers.known.contains_key(&ProducerId((id - promised + 1).max(1))), "{id}");
-                assert!(producers.state_bytes + BESIDE_PRODUCERS <= crate::slots::PAYLOAD_BYTES_MAX);
             }
-            let counted = producers.state_bytes;
-            producers.count_bytes();
-            assert_eq!(producers.state_bytes, counted);
+            assert_eq!(producers.memory_bytes(), usize::try_from(count).unwrap() * PRODUCER_MEMORY_BYTES);
+            let mut bytes = Vec::new();
+            encode_producers(&mut bytes, &producers);
+            assert!(bytes.len() + BESIDE_PRODUCERS <= crate::slots::PAYLOAD_BYTES_MAX);
+            let stored = decode_producers(&mut &bytes[..], 10_000).unwrap();
+            assert!((count - promised + 1..=count).all(|id| stored.get(ProducerId(id)).is_some()));
+            assert_eq!(stored.fills_checkpoint(), count > promised);
+            assert_eq!(stored.knowledge.may_have_written(ProducerId(1)), count > promised);
         }
     }
 

@@ -49,6 +49,16 @@ impl Volume {
         log.map_or(0, |log| log.segments().bytes_from(log.offsets().high_watermark()))
     }
 
+    /// Bytes of memory that the producers of all logs take.
+    pub fn producer_bytes(&self) -> usize {
+        self.partitions.logs.producer_bytes()
+    }
+
+    /// True if a log has lately refused a batch with `TooManyProducers`.
+    pub fn refuses_producers(&self) -> bool {
+        self.partitions.logs.refuses_producers(self.cx.time.now())
+    }
+
     /// Gives a log its settings. In each run, retention ignores a log until this was called.
     pub fn configure(&mut self, partition: &PartitionId, settings: LogSettings) {
         if settings.tiering.is_some() {
@@ -334,6 +344,8 @@ impl Volume {
         if batch.bytes().len() > limit && batch.mirrored().is_none() {
             return Err(AppendError::TooLarge { limit });
         }
+        self.partitions.logs.admit_producer(partition, batch.header(), &self.cx)?;
+        self.partitions.logs.note_role(partition, true);
         let bytes = bytes_of(batch.bytes());
         let may_append = match waited {
             Duration::MAX => Ok(()),
@@ -381,6 +393,7 @@ impl Volume {
                 partitions.stores.append_as_follower(partition, &batches, cx)
             });
         }
+        self.partitions.logs.note_role(partition, false);
         let log_end = self.partitions.logs.get(partition).map_or(Offset::ZERO, |entry| entry.log().log_end());
         let batches = fit_gaps(batches, log_end..Offset::MAX);
         let (headers, bytes) = (verified_headers(&batches)?, bytes_of(&batches));

@@ -18,9 +18,11 @@ impl Volume {
 
     /// Takes [the state of the producers](TransactionView::producers_at) from another copy, if the log still ends at `end`.
     pub fn complete_producers(&mut self, partition: &PartitionId, end: Offset, encoded: &[u8]) {
-        if let Some(log) = self.partitions.logs.here(partition).filter(|log| log.log_end() == end) {
-            log.complete_producers(encoded);
-        }
+        self.partitions.logs.update(partition, &mut self.cx, |entry, _| {
+            if let Some(log) = entry.log_mut().filter(|log| log.log_end() == end) {
+                log.complete_producers(encoded);
+            }
+        });
     }
 
     /// Appends a marker as the leader of `epoch`. Returns `None` and changes nothing if its transaction

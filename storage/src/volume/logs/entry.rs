@@ -23,6 +23,8 @@ pub(crate) struct Entry {
     lent: Option<Lent>,
     /// True once the log has got its settings. Before that, retention ignores it.
     is_configured: bool,
+    /// True if the last batches came from producers, and not from a leader.
+    pub(super) is_led: bool,
     last_use: u64,
     appended_at: Duration,
     /// Number of removals, and of searches for a cut, that are in flight.
@@ -50,6 +52,7 @@ impl Entry {
             log,
             lent: None,
             is_configured: false,
+            is_led: false,
             last_use,
             appended_at: now,
             removals: 0,

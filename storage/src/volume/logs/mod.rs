@@ -11,6 +11,7 @@ pub(crate) mod markers;
 pub(crate) mod page_cache;
 pub(crate) mod pool;
 pub(crate) mod prepare;
+pub(crate) mod producers;
 pub(crate) mod repair;
 pub(crate) mod scrub;
 pub(crate) mod set_aside;
@@ -25,6 +26,7 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 
 pub(crate) use entry::Entry;
 use pool::SegmentPool;
+use producers::ProducerMemory;
 
 use super::accounts::Usage;
 use super::context::Context;
@@ -43,6 +45,7 @@ pub(crate) struct Logs {
     handles: ReadHandles,
     buffers: BufferPool,
     pool: SegmentPool,
+    producers: ProducerMemory,
     /// Logs with an open file for appending.
     open_files: usize,
     /// Rises with each use of a log.
@@ -63,6 +66,7 @@ impl Logs {
             handles: ReadHandles::new(read_handles_max),
             buffers: BufferPool::lasting(READ_BUFFERS),
             pool,
+            producers: ProducerMemory::default(),
             open_files: 0,
             uses: 0,
             freeing_blocks: 0,
@@ -138,9 +142,11 @@ impl Logs {
     /// Adds a log whose space is counted already. Retention ignores it until [`Self::configure`].
     pub(crate) fn insert(&mut self, partition: PartitionId, log: PartitionLog, cx: &mut Context) {
         self.open_files += usize::from(log.is_open());
+        let producer_bytes = log.producers().memory_bytes();
         let replaced = self.entries.insert(partition, Entry::new(log, self.uses, cx));
         assert!(replaced.is_none(), "a volume opens each log once");
         self.watchlist.note_change(partition);
+        self.count_producers(0, producer_bytes, cx);
         cx.space.set_logs(self.entries.len());
         self.bound_open_files(&partition, cx.settings.open_logs_max);
     }
@@ -161,6 +167,7 @@ impl Logs {
         cx.reported(marked)?;
         let Some(entry) = self.entries.remove(partition) else { return Ok(None) };
         let log = entry.log();
+        self.count_producers(log.producers().memory_bytes(), 0, cx);
         cx.space.account(usage_of(log), Usage::written(log.disk_bytes()));
         cx.space.set_logs(self.entries.len());
         Ok(Some(Deleted::new(log.disk_bytes(), log.checkpoint_file())))
@@ -205,6 +212,7 @@ impl Logs {
         // A pooled segment belongs to the log as soon as the log uses it.
         let before = usage_of(entry.log()) + self.pool.usage();
         let was_open = entry.log().is_open();
+        let producers_before = entry.log().producers().memory_bytes();
         let mut removals = Vec::new();
         let mut env = Env {
             disk: cx.disk.as_ref(),
@@ -230,6 +238,8 @@ impl Logs {
             begin_removal(removal, cx);
         }
         self.open_files = self.open_files + usize::from(entry.log().is_open()) - usize::from(was_open);
+        let producers_after = entry.log().producers().memory_bytes();
+        self.count_producers(producers_before, producers_after, cx);
         self.bound_open_files(partition, cx.settings.open_logs_max);
         Some(result)
     }

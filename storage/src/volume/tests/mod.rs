@@ -22,6 +22,7 @@ mod page_cache;
 mod passing;
 mod pool;
 mod prepare;
+mod producers;
 mod rebuild;
 mod recovery;
 mod repair;

@@ -410,6 +410,7 @@ fn a_producer_goes_on_after_its_records_were_deleted_and_is_not_forgotten_in_a_t
     for id in 2..50 {
         let hours = 3600 * NOW * u32::try_from(id).unwrap();
         let wall_ms = WALL_MS + u64::try_from(hours.as_millis()).unwrap();
+        volume.tick(hours, wall_ms, &crate::volume::ReplicaGuards::new());
         volume.append_as_leader(&LOG, batch(&[b"x"], Some((id, 0, 0))), EPOCH, hours, wall_ms).unwrap();
     }
     let next = |volume: &mut Driver, base| {

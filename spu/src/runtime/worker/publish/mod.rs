@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_host::memory::Share;
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::numbers::{millis, saturate};
@@ -46,6 +47,8 @@ pub(crate) struct Publisher {
     counted_at: Option<Duration>,
     /// Time at which the ends of the logs were last added up.
     summed_at: Option<Duration>,
+    /// Shows in the node's memory what the producers of this volume take.
+    producer_memory: Option<Share>,
 }
 
 impl Publisher {
@@ -59,6 +62,7 @@ impl Publisher {
             survey: Arc::default(),
             reserve_bytes: facts.reserve_bytes,
             unwritten_bytes: 0,
+            refuses_producers: false,
             samples_rejected: 0,
             sampled_at: now,
         };
@@ -69,6 +73,7 @@ impl Publisher {
             reported_at: None,
             counted_at: None,
             summed_at: None,
+            producer_memory: None,
         }
     }
 
@@ -130,10 +135,13 @@ impl Publisher {
             survey,
             reserve_bytes: facts.reserve_bytes,
             unwritten_bytes: logs.volume.unwritten_bytes(),
+            refuses_producers: logs.volume.refuses_producers(),
             samples_rejected: facts.samples_rejected,
             sampled_at,
         };
         self.view.send_replace(Arc::new(view));
+        drop(self.producer_memory.take());
+        self.producer_memory = Some(logs.context.shared.parts.producers.count(logs.volume.producer_bytes()));
     }
 
     /// Returns the reports, and fills in the facts that need a look at every replica. Those that are not due stay as they were.

@@ -471,6 +471,7 @@ fn append_failed(logs: &mut LocalLogs, partition: &PartitionId, error: &AppendEr
         AppendError::OutOfOrderSequence { .. }
         | AppendError::ProducerFenced
         | AppendError::UnknownProducer
+        | AppendError::TooManyProducers
         | AppendError::TransactionOpen { .. }
         | AppendError::TransactionsUnknown
         | AppendError::Corrupt(_)
