@@ -75,9 +75,9 @@ codes! {
         follows [VolumeStalled]
         alert Alert::None;
     MemoryLow "MEMORY_LOW" Degraded
-        cause "A storage node has little memory left. The finding names the limit that binds: the machine, or a control group."
-        effect "The page cache forgets old records. Producers and consumers may become slower."
-        remedy "Raise the limit, or stop other programs on the machine. The node recovers automatically."
+        cause "A storage node has little memory left. The finding names the limit that binds: the machine, a control group, or its part for producers."
+        effect "The page cache forgets old records. Producers and consumers may become slower. If the part for producers is full, new producers of crowded partitions wait."
+        remedy "Raise the limit, or stop other programs on the machine. For producers, raise the setting `memory`, or let programs reuse their producers. The node recovers automatically."
         next "plimsoll doctor"
         follows [MemoryCritical]
         alert ticket(300, Per::Node, Source::Subject);
@@ -88,9 +88,9 @@ codes! {
         next "plimsoll doctor"
         alert page(60, Per::Node, Source::Subject);
     OpenFiles "OPEN_FILES" Critical
-        cause "A server has nearly all files and connections open that its process may open, or one of its ports has used up its share of them."
+        cause "A server has nearly all files and connections open that its process may open, or one of its ports turns clients away: it has used up its share of the files, or reached a limit on connections."
         effect "When none is left, it accepts no connections, and a storage node can't begin new segments or replicas."
-        remedy "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`) and start the server again. Find out which clients open so many connections."
+        remedy "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`), or the setting that the finding names, and start the server again. Find out which clients open so many connections."
         next "plimsoll doctor"
         alert page(60, Per::Server, Source::Subject);
     CertificateExpires "CERTIFICATE_EXPIRES" Note

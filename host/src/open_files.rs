@@ -14,13 +14,16 @@ pub struct OpenFiles {
     pub most: Option<u64>,
     /// True if a port refuses connections because of that limit. Each port has only a share of it.
     pub refuses_connections: bool,
+    /// The setting whose limit has lately made a port refuse a connection.
+    pub refusing_setting: Option<&'static str>,
 }
 
 impl OpenFiles {
     /// Counts those of the process of this host. `None` if the machine is simulated, or the kernel does not tell them.
     pub fn of(host: &Host) -> Option<Self> {
         let refuses_connections = host.network.connections().lack_descriptors();
-        Some(Self { refuses_connections, ..host.memory.open_files()? })
+        let refusing_setting = host.network.connections().refusing_setting();
+        Some(Self { refuses_connections, refusing_setting, ..host.memory.open_files()? })
     }
 
     /// Counts those of this process. `None` if the kernel does not tell them.
@@ -32,7 +35,7 @@ impl OpenFiles {
         let most = getrlimit(Resource::Nofile).current;
         let told = std::fs::metadata(folder).ok()?.len();
         if told > 0 {
-            return Some(Self { open: told, most, refuses_connections: false });
+            return Some(Self { open: told, most, ..Self::default() });
         }
         let open = match std::fs::read_dir(folder) {
             Ok(entries) => u64::try_from(entries.count()).ok()?,
@@ -40,7 +43,7 @@ impl OpenFiles {
             Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => most?,
             Err(_) => return None,
         };
-        Some(Self { open, most, refuses_connections: false })
+        Some(Self { open, most, ..Self::default() })
     }
 }
 

@@ -75,6 +75,7 @@ fn own_process(shared: &Shared) -> v1::ProcessFacts {
         open_files: files.open,
         open_files_max: files.most.unwrap_or(0),
         refuses_connections: files.refuses_connections,
+        refusing_setting: files.refusing_setting.unwrap_or_default().to_owned(),
         feature_level_max: FeatureLevel::NEWEST.to_wire(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         certificate: shared.host.network.tls().and_then(|tls| tls.end(shared.host.clock.wall_ms())),

@@ -29,6 +29,9 @@ pub(super) fn look(server: &Subject, name: &str, process: Option<&ProcessFacts>,
     match process.memory() {
         MemoryLevel::Pressure => add(Code::MemoryLow, memory_left(process)),
         MemoryLevel::Critical => add(Code::MemoryCritical, memory_left(process)),
+        MemoryLevel::Ok | MemoryLevel::Unspecified if process.refuses_producers => {
+            add(Code::MemoryLow, "new producers wait, because its memory for producers is full".to_owned());
+        }
         MemoryLevel::Ok | MemoryLevel::Unspecified => {}
     }
     let (open, most) = (process.open_files, process.open_files_max);
@@ -36,6 +39,8 @@ pub(super) fn look(server: &Subject, name: &str, process: Option<&ProcessFacts>,
         add(Code::OpenFiles, format!("{open} of {most} files and connections are open"));
     } else if process.refuses_connections {
         add(Code::OpenFiles, format!("it refuses connections, because it may open only {most} files"));
+    } else if !process.refusing_setting.is_empty() {
+        add(Code::OpenFiles, format!("it refuses connections beyond {}", process.refusing_setting));
     }
     if let Some((code, detail)) = process.certificate.and_then(certificate) {
         add(code, detail);
@@ -124,6 +129,18 @@ mod tests {
         };
         let summary = "spu 1: it refuses connections, because it may open only 256 files".to_owned();
         assert_eq!(told(&process), [("OPEN_FILES", summary)]);
+    }
+
+    #[test]
+    fn a_server_that_turns_clients_away_is_named() {
+        let process = ProcessFacts { refusing_setting: "connections_max".to_owned(), ..Default::default() };
+        assert_eq!(
+            told(&process),
+            [("OPEN_FILES", "spu 1: it refuses connections beyond connections_max".to_owned())]
+        );
+        let process = ProcessFacts { refuses_producers: true, ..Default::default() };
+        let summary = "spu 1: new producers wait, because its memory for producers is full".to_owned();
+        assert_eq!(told(&process), [("MEMORY_LOW", summary)]);
     }
 
     #[test]

@@ -16,22 +16,48 @@ use super::network;
 use crate::clock::Clock;
 use crate::log_budget::{Key, LogBudget};
 
-/// Largest number of open connections of one port.
-const PORT_MAX: u64 = 4096;
-/// Largest number of open connections from one [`network`] to one port.
-const ADDRESS_MAX: u64 = 1024;
+/// With fewer connections, a port would have no place for a newcomer.
+const CONNECTIONS_MIN: u64 = 16;
 /// Ports of a process: gRPC of a controller and of a storage node, Kafka clients, and monitoring. Each has its share of
 /// the descriptors, so a port that is full takes none from the others.
 const PORTS: u64 = 4;
 /// Descriptors that connections leave for files; at most half of all.
 const FILES: u64 = 256;
-/// A connection that found no descriptor counts as a shortage for this time.
+/// A connection that found no descriptor or no place is told for this time.
 const SHORTAGE_TOLD: Duration = Duration::from_secs(10);
+
+/// Largest numbers of open connections of each port, as the operator has set them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConnectionLimits {
+    /// The setting `connections_max`.
+    pub port: u64,
+    /// The setting `connections_per_address_max`. An IPv6 network of 64 bits counts as one address.
+    pub address: u64,
+}
+
+impl ConnectionLimits {
+    /// The limits without settings.
+    pub const DEFAULT: Self = Self { port: 4096, address: 1024 };
+
+    /// Checks the values.
+    ///
+    /// # Errors
+    /// A message that names the keys.
+    pub fn check(self) -> Result<(), String> {
+        if self.port.min(self.address) < CONNECTIONS_MIN {
+            return Err(format!(
+                "connections_max and connections_per_address_max must be at least {CONNECTIONS_MIN}"
+            ));
+        }
+        Ok(())
+    }
+}
 
 /// Counts of accepted connections. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Connections {
     counts: Arc<Counts>,
+    pub(super) wanted: ConnectionLimits,
 }
 
 #[derive(Debug)]
@@ -44,6 +70,8 @@ struct Counts {
     ports_short: AtomicU64,
     /// Last time at which a connection found no descriptor.
     short_at: Mutex<Option<Duration>>,
+    /// Last time at which a connection was beyond the limit of a setting, and the key of that setting.
+    beyond_setting: Mutex<Option<(Duration, &'static str)>>,
     log: LogBudget,
     clock: Clock,
 }
@@ -81,10 +109,11 @@ impl Default for Connections {
             refused: Default::default(),
             ports_short: AtomicU64::new(0),
             short_at: Mutex::new(None),
+            beyond_setting: Mutex::new(None),
             log: LogBudget::new(),
             clock: Clock::real(),
         };
-        Self { counts: Arc::new(counts) }
+        Self { counts: Arc::new(counts), wanted: ConnectionLimits::DEFAULT }
     }
 }
 
@@ -111,6 +140,17 @@ impl Connections {
         let short_at = *self.counts.short_at.lock().ignore_poison();
         self.counts.ports_short.load(Ordering::Acquire) > 0
             || short_at.is_some_and(|at| self.counts.clock.now().saturating_sub(at) < SHORTAGE_TOLD)
+    }
+
+    /// The setting whose limit has lately made a port refuse a connection.
+    pub fn refusing_setting(&self) -> Option<&'static str> {
+        let (at, key) = (*self.counts.beyond_setting.lock().ignore_poison())?;
+        (self.counts.clock.now().saturating_sub(at) < SHORTAGE_TOLD).then_some(key)
+    }
+
+    /// Number of descriptors that stay free if all ports of this process are full.
+    pub fn files_beside(&self) -> u64 {
+        files_beside(getrlimit(Resource::Nofile).current, self.wanted)
     }
 
     /// Notes that a connection found no descriptor.
@@ -148,26 +188,23 @@ struct Limits {
 
 impl Limits {
     /// Limits for a process that may open so many files.
-    fn of(files: Option<u64>) -> Self {
+    fn of(files: Option<u64>, wanted: ConnectionLimits) -> Self {
         let all = files.map_or(u64::MAX, |files| files - FILES.min(files / 2));
-        let port = PORT_MAX.min(all / PORTS);
-        Self { all, port, address: ADDRESS_MAX.min(port / 2), newcomers: port / 8 }
+        let port = wanted.port.min(all / PORTS);
+        let address = wanted.address.min(if port < wanted.port { port / 2 } else { port });
+        Self { all, port, address, newcomers: port / 8 }
     }
 
     /// True if these connections of a port reach a limit that more descriptors would raise.
-    fn lack_descriptors(self, open: &BTreeMap<Option<IpAddr>, u64>) -> bool {
-        (self.port < PORT_MAX && open.values().sum::<u64>() >= self.port)
-            || (self.address < ADDRESS_MAX && open.values().any(|same| *same >= self.address))
+    fn lack_descriptors(self, wanted: ConnectionLimits, open: &BTreeMap<Option<IpAddr>, u64>) -> bool {
+        self.port < wanted.port
+            && (open.values().sum::<u64>() >= self.port
+                || (self.address < wanted.address && open.values().any(|same| *same >= self.address)))
     }
 }
 
-/// Number of descriptors that stay free if all ports of this process are full.
-pub fn files_beside_connections() -> u64 {
-    files_beside(getrlimit(Resource::Nofile).current)
-}
-
-fn files_beside(files: Option<u64>) -> u64 {
-    files.unwrap_or(u64::MAX) - PORTS * Limits::of(files).port
+fn files_beside(files: Option<u64>, wanted: ConnectionLimits) -> u64 {
+    files.unwrap_or(u64::MAX) - PORTS * Limits::of(files, wanted).port
 }
 
 /// The connections of one port, by network. Clones share them.
@@ -188,7 +225,7 @@ pub(super) struct Place {
 impl Places {
     /// Places of a port of this process, none of which is taken.
     pub(super) fn new(connections: Connections) -> Self {
-        let limits = Limits::of(getrlimit(Resource::Nofile).current);
+        let limits = Limits::of(getrlimit(Resource::Nofile).current, connections.wanted);
         Self { connections, limits, open: Arc::default() }
     }
 
@@ -207,9 +244,15 @@ impl Places {
         let Limits { all, port, address, .. } = self.limits;
         let mut open = self.open.lock().ignore_poison();
         let same = open.get(&from).copied().unwrap_or(0);
-        if same >= address || open.values().sum::<u64>() >= port || self.connections.open() >= all {
-            if self.limits.lack_descriptors(&open) {
+        let is_port_full = open.values().sum::<u64>() >= port;
+        if same >= address || is_port_full || self.connections.open() >= all {
+            if self.limits.lack_descriptors(self.connections.wanted, &open) || self.connections.open() >= all
+            {
                 self.connections.note_shortage();
+            } else {
+                let key = if is_port_full { "connections_max" } else { "connections_per_address_max" };
+                let counts = &self.connections.counts;
+                *counts.beyond_setting.lock().ignore_poison() = Some((counts.clock.now(), key));
             }
             return None;
         }
@@ -224,10 +267,10 @@ impl Places {
         open: &mut BTreeMap<Option<IpAddr>, u64>,
         change: impl FnOnce(&mut BTreeMap<Option<IpAddr>, u64>),
     ) {
-        let was_short = self.limits.lack_descriptors(open);
+        let was_short = self.limits.lack_descriptors(self.connections.wanted, open);
         change(open);
         let ports_short = &self.connections.counts.ports_short;
-        let is_short = self.limits.lack_descriptors(open);
+        let is_short = self.limits.lack_descriptors(self.connections.wanted, open);
         if is_short && !was_short {
             ports_short.fetch_add(1, Ordering::AcqRel);
         } else if was_short && !is_short {
@@ -263,7 +306,8 @@ mod tests {
     #[test]
     fn a_full_port_lacks_descriptors_only_if_more_of_them_would_help() {
         for (files, addresses, is_short) in [(256, 1, true), (256, 4, true), (1 << 20, 1, false)] {
-            let (connections, limits) = (Connections::default(), Limits::of(Some(files)));
+            let connections = Connections::default();
+            let limits = Limits::of(Some(files), ConnectionLimits::DEFAULT);
             let places = Places { connections: connections.clone(), limits, open: Arc::default() };
             let from = |at: u64| Some(IpAddr::from([10, 0, 0, u8::try_from(at % addresses).unwrap()]));
             let most = if addresses == 1 { limits.address } else { limits.port };
@@ -275,7 +319,20 @@ mod tests {
             assert!(places.enter(from(0)).is_none());
             drop(open);
             assert_eq!(connections.lack_descriptors(), is_short, "a refusal is told for a while");
+            assert_eq!(connections.refusing_setting(), (!is_short).then_some("connections_per_address_max"));
         }
+    }
+
+    #[test]
+    fn the_settings_let_one_address_take_a_whole_port() {
+        let wanted = ConnectionLimits { port: 20_000, address: 20_000 };
+        let connections = Connections { wanted, ..Connections::default() };
+        let limits = Limits::of(Some(1 << 20), wanted);
+        let places = Places { connections: connections.clone(), limits, open: Arc::default() };
+        let open: Vec<_> = (0..20_000).map_while(|_| places.enter(None)).collect();
+        assert_eq!((open.len(), connections.refusing_setting()), (20_000, None));
+        assert!(places.enter(None).is_none());
+        assert_eq!(connections.refusing_setting(), Some("connections_max"));
     }
 
     #[test]
@@ -295,9 +352,12 @@ mod tests {
             (Some(1024), limits(768, 192, 96, 24)),
             (Some(256), limits(128, 32, 16, 4)),
         ] {
-            assert_eq!(Limits::of(files), expected, "{files:?}");
+            assert_eq!(Limits::of(files, ConnectionLimits::DEFAULT), expected, "{files:?}");
         }
-        assert_eq!([256, 1024, 16_640, 20_000].map(|files| files_beside(Some(files))), [128, 256, 256, 3616]);
+        assert_eq!(
+            [256, 1024, 16_640, 20_000].map(|files| files_beside(Some(files), ConnectionLimits::DEFAULT)),
+            [128, 256, 256, 3616]
+        );
     }
 
     #[test]

@@ -50,7 +50,7 @@ use self::dial::Dialler;
 use self::stall::Stall;
 use crate::tls::{CertificateFacts, HandshakeError, Tls, WebAuthorities};
 
-pub use connections::{Connections, Refusal, files_beside_connections};
+pub use connections::{ConnectionLimits, Connections, Refusal};
 #[cfg(feature = "server")]
 pub use listener::{Incoming, Listener, Protocol};
 #[cfg(feature = "server")]
@@ -274,6 +274,11 @@ impl Network {
     #[must_use]
     pub fn with_tls(self, tls: Tls) -> Self {
         Self { tls: Some(tls), ..self }
+    }
+
+    /// Limits the connections of each port that is bound from now on.
+    pub fn limit_connections(&mut self, limits: ConnectionLimits) {
+        self.connections.wanted = limits;
     }
 
     /// Connects to `local` whenever a caller names `advertised`. An address that is not `HOST:PORT` changes nothing.

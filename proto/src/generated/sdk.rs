@@ -5121,6 +5121,12 @@ pub struct ProcessFacts {
     /// True if a port takes no more connections, or refused one lately, because the process may open too few files.
     #[prost(bool, tag = "180")]
     pub refuses_connections: bool,
+    /// The setting whose limit has lately made a port refuse a connection; empty if none has.
+    #[prost(string, tag = "225")]
+    pub refusing_setting: ::prost::alloc::string::String,
+    /// True if a storage node has lately refused a new producer, because others have taken the memory for producers.
+    #[prost(bool, tag = "226")]
+    pub refuses_producers: bool,
     /// The queues of a storage node that have lately dropped records, or whose dead letters wait; at most 32. Their counts are
     /// only those of these drops.
     #[prost(message, repeated, tag = "105")]

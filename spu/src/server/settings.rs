@@ -7,6 +7,7 @@ use std::time::Duration;
 use plimsoll_host::TlsFiles;
 use plimsoll_host::config::{Address, ByteSize, Secret, Span};
 use plimsoll_host::memory::{Limit, LimitOf};
+use plimsoll_host::net::ConnectionLimits;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::topic::PARTITIONS_MAX;
 use plimsoll_storage::fs::SharedDisk;
@@ -114,6 +115,10 @@ pub struct SpuSettings {
     /// If a consumer gets no new records for this long, the node sends it an empty message. Default "1s";
     /// minimum "50ms", maximum "30s".
     pub fetch_heartbeat_interval: Span,
+    /// Largest number of open connections of each port. Default 4,096; minimum 16.
+    pub connections_max: u64,
+    /// The same for one address. Default 1,024; minimum 16.
+    pub connections_per_address_max: u64,
     /// Address on which the node listens for Kafka clients. Default none: it does not speak Kafka's protocol.
     pub kafka_listen: Option<String>,
     /// Address at which Kafka clients reach the node. Default `kafka_listen`.
@@ -201,6 +206,8 @@ impl Default for SpuSettings {
             stream_in_flight_bytes_max: ByteSize(32 << 20),
             fetch_bytes_max: ByteSize(1 << 20),
             fetch_heartbeat_interval: Span(Duration::from_secs(1)),
+            connections_max: ConnectionLimits::DEFAULT.port,
+            connections_per_address_max: ConnectionLimits::DEFAULT.address,
             kafka_listen: None,
             kafka_advertise: None,
             kafka_listeners: Vec::new(),
@@ -268,6 +275,11 @@ impl SpuSettings {
         }
         self.store().map(|store| store.check()).transpose()?;
         self.tls().map(drop).map_err(str::to_owned)
+    }
+
+    /// The limits that the process must give to its network before it binds a port.
+    pub fn connection_limits(&self) -> ConnectionLimits {
+        ConnectionLimits { port: self.connections_max, address: self.connections_per_address_max }
     }
 
     fn store(&self) -> Option<StoreSettings> {
@@ -359,6 +371,7 @@ impl SpuSettings {
                 self.default_partitions
             )
         })?;
+        self.connection_limits().check()?;
         bytes("mark_base", self.mark_base, 16 << 20, u64::MAX)?;
         bytes("reserve", self.reserve, 2 << 20, u64::MAX)?;
         span("retention_check_interval", self.retention_check_interval, ms(100), s(24 * 3600))?;
@@ -494,7 +507,7 @@ mod tests {
     fn every_wrong_value_is_named() {
         assert!(good().validate().is_ok());
         type Change = fn(&mut SpuSettings);
-        let cases: [(&str, Change); 33] = [
+        let cases: [(&str, Change); 35] = [
             ("id", |s| s.id = 0),
             ("data_dirs", |s| s.data_dirs.clear()),
             ("twice", |s| s.data_dirs.push("/d".into())),
@@ -523,6 +536,8 @@ mod tests {
             ("default_partitions", |s| s.default_partitions = 0),
             ("default_partitions", |s| s.default_partitions = PARTITIONS_MAX + 1),
             ("mark_base", |s| s.mark_base = Some(ByteSize(1))),
+            ("connections_max", |s| s.connections_max = 0),
+            ("connections_per_address_max", |s| s.connections_per_address_max = 15),
             ("reserve", |s| s.reserve = Some(ByteSize(1))),
             ("retention_check_interval", |s| s.retention_check_interval = Span(Duration::ZERO)),
             ("offsets_retention", |s| s.offsets_retention = Some(Span(Duration::ZERO))),

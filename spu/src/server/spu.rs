@@ -127,7 +127,7 @@ impl Spu {
                 memory_bytes: settings.memory_within(&limits(&host.memory.read())).0,
                 ..settings.tuning()
             }
-            .with_free_files(plimsoll_host::net::files_beside_connections()),
+            .with_free_files(host.network.connections().files_beside()),
         };
         let (node, report) = Node::open(host.clone(), node_settings).await?;
         let tiering = Prepared::new(&node, store);

@@ -59,3 +59,30 @@ async fn health_names_a_node_that_refuses_connections_for_lack_of_files() {
     }
     health(&cluster, 11, &["OPEN_FILES", "refuses connections"]).await;
 }
+
+#[tokio::test]
+async fn health_names_the_setting_for_which_a_node_turns_clients_away() {
+    let (mut cluster, _client) = started(1, 1).await;
+    cluster.spu(1).kill();
+    let command = cluster.spu(1).command().expect("a command");
+    let arguments = command.get_args().chain(["--connections-per-address-max=20".as_ref()]);
+    let mut limited =
+        Server::new("limited", command.get_program().as_ref(), arguments, cluster.spu(1).log().to_owned());
+    limited.start().expect("starts");
+    let host = Host::real();
+    let mut clients = Vec::new();
+    loop {
+        let channel =
+            host.network.channel(cluster.spu_address(1), &ChannelOptions::default()).expect("an address");
+        let asked = HealthClient::new(channel.clone()).check(HealthCheckRequest::default()).await;
+        if asked.is_err() && clients.len() > 10 {
+            break;
+        }
+        clients.extend(asked.is_ok().then_some(channel));
+        limited.check_alive().expect("it runs");
+        assert!(clients.len() <= 20);
+    }
+    drop(clients);
+    health(&cluster, 11, &["OPEN_FILES", "refuses connections beyond connections_per_address_max"]).await;
+    health(&cluster, 0, &["OK"]).await;
+}

@@ -10,13 +10,14 @@ use plimsoll_controller::raft_runtime::StartError;
 use plimsoll_controller::raft_runtime::journal::JournalSettings;
 use plimsoll_controller::{Controller, ControllerError, ControllerSettings};
 use plimsoll_host::config::{Address, ByteSize, Secret, Span};
+use plimsoll_host::net::ConnectionLimits;
 use plimsoll_host::{BindError, Host, HttpUrl, Listener, TlsFiles, WebAuthorities};
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ControllerId, SpuId};
 use serde::{Deserialize, Serialize};
 
 use super::http::{Endpoint, MONITORING};
-use super::keys::{Key, KeyArgs, Keys, Kind, key, notify, tls};
+use super::keys::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, Key, KeyArgs, Keys, Kind, key, notify, tls};
 use super::secured::{named, secured};
 use super::signals::Signals;
 use super::store_process::store_program;
@@ -76,6 +77,8 @@ pub(crate) struct ControllerFile {
     pub(super) node_stalled_after: Span,
     pub(super) stall_hold: Span,
     pub(super) stall_hold_max: Span,
+    pub(super) connections_max: u64,
+    pub(super) connections_per_address_max: u64,
     pub(super) http_listen: Option<String>,
     pub(super) monitoring: bool,
     #[serde(deserialize_with = "HttpUrl::list")]
@@ -240,6 +243,8 @@ const KEYS: &[Key] = &[
         "How long a stalled volume must make progress before it is used again; doubles with each stall",
     ),
     key("stall_hold_max", Kind::Span, "stall_hold", "Upper limit of stall_hold"),
+    CONNECTIONS_MAX,
+    CONNECTIONS_PER_ADDRESS_MAX,
     key("http_listen", Kind::Address, "", "Address on which the process serves metrics and health over HTTP")
         .absent("none"),
     MONITORING,
@@ -305,6 +310,8 @@ impl Default for ControllerFile {
             node_stalled_after: Span(liveness.node_stalled_after),
             stall_hold: Span(liveness.stall_hold),
             stall_hold_max: Span(liveness.stall_hold_max),
+            connections_max: ConnectionLimits::DEFAULT.port,
+            connections_per_address_max: ConnectionLimits::DEFAULT.address,
             http_listen: None,
             monitoring: false,
             alertmanager: Vec::new(),
@@ -361,6 +368,10 @@ impl Plan {
 }
 
 impl ControllerFile {
+    fn connection_limits(&self) -> ConnectionLimits {
+        ConnectionLimits { port: self.connections_max, address: self.connections_per_address_max }
+    }
+
     /// The files for TLS.
     pub(super) fn tls(&self) -> Result<Option<TlsFiles>, &'static str> {
         let (ca, cert, key) = (self.tls_ca.as_deref(), self.tls_cert.as_deref(), self.tls_key.as_deref());
@@ -403,6 +414,7 @@ impl ControllerFile {
             (None, None) => listen.clone(),
         };
         let listens = Address::parse(&listen).map_err(|why| wrong(format!("listen '{listen}' {why}")))?;
+        self.connection_limits().check().map_err(wrong)?;
         if let Some(http) = &self.http_listen {
             Address::parse(http).map_err(|why| wrong(format!("http_listen '{http}' {why}")))?;
         }
@@ -548,7 +560,9 @@ pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     let file: ControllerFile = args.keys.settings()?;
     let mut plan = file.plan()?;
     let listens: Vec<String> = [&plan.listen].into_iter().chain(&file.http_listen).cloned().collect();
-    let host = &secured(host, file.tls(), file.tls_crl.as_deref(), named(&file.tls_server_names)?, &listens)?;
+    let host =
+        &mut secured(host, file.tls(), file.tls_crl.as_deref(), named(&file.tls_server_names)?, &listens)?;
+    host.network.limit_connections(file.connection_limits());
     let endpoint = Endpoint::open(host, file.http_listen.as_deref(), file.monitoring).await?;
     endpoint.controller(None);
     let listener = plan.bind(host).await?;

@@ -63,6 +63,19 @@ pub(crate) enum Kind {
     Switch,
 }
 
+pub(super) const CONNECTIONS_MAX: Key = key(
+    "connections_max",
+    Kind::Number,
+    "16",
+    "Most open connections of each port; the process must be allowed to open four files for each, and 256 more",
+);
+pub(super) const CONNECTIONS_PER_ADDRESS_MAX: Key = key(
+    "connections_per_address_max",
+    Kind::Number,
+    "16",
+    "Most of them from one address or IPv6 /64 network; raise it behind a proxy or a NAT",
+);
+
 /// A key of the settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Key {

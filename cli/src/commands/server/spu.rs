@@ -11,7 +11,7 @@ use plimsoll_spu::{Spu, SpuSettings, StartError};
 
 use super::http::{Endpoint, MONITORING};
 use super::keys::object_store;
-use super::keys::{Key, KeyArgs, Keys, Kind, key, tls};
+use super::keys::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, Key, KeyArgs, Keys, Kind, key, tls};
 use super::secured::{named, secured};
 use super::signals::Signals;
 use super::{KILLED_WAIT_MAX, LogArgs};
@@ -203,6 +203,8 @@ const KEYS: &[Key] = &[
         "50ms; at most 30s",
         "Pause after which a consumer without new records gets an empty message",
     ),
+    CONNECTIONS_MAX,
+    CONNECTIONS_PER_ADDRESS_MAX,
     key("kafka_listen", Kind::Address, "", "Address on which the node listens for Kafka clients")
         .absent("none"),
     key("kafka_advertise", Kind::Address, "", "Address at which Kafka clients reach the node")
@@ -260,13 +262,14 @@ pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
     let settings: SpuSettings = args.keys.settings()?;
     settings.validate()?;
     settings.doubt().into_iter().for_each(|doubt| tracing::warn!("{doubt}"));
-    let host = &secured(
+    let host = &mut secured(
         host,
         settings.tls(),
         settings.tls_crl.as_deref(),
         named(&settings.tls_server_names)?,
         &listens(&settings),
     )?;
+    host.network.limit_connections(settings.connection_limits());
     let endpoint = Endpoint::open(host, settings.http_listen.as_deref(), settings.monitoring).await?;
     let process = Process { signals: &mut signals, endpoint: &endpoint, listen_flag: "--listen" };
     serve(settings, host, process, async |_| {}).await

@@ -71,7 +71,8 @@ async fn run_servers(file: &StandaloneFile, format: Format, signals: &mut Signal
         make_data_dir(folder)?;
     }
     let listens = [vec![plan.listen.clone()], listens(&settings)].concat();
-    let host = secured(plain, settings.tls(), settings.tls_crl.as_deref(), Servers::Own, &listens)?;
+    let mut host = secured(plain, settings.tls(), settings.tls_crl.as_deref(), Servers::Own, &listens)?;
+    host.network.limit_connections(settings.connection_limits());
     let listener = plan.bind(&host).await?;
     let address = plan.advertised().to_owned();
     settings.controllers = vec![address.clone()];

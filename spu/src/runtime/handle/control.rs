@@ -156,6 +156,12 @@ impl ControlHandle<'_> {
             open_files: files.open,
             open_files_max: files.most.unwrap_or(0),
             refuses_connections: files.refuses_connections,
+            refusing_setting: files.refusing_setting.unwrap_or_default().to_owned(),
+            refuses_producers: self
+                .node
+                .workers()
+                .values()
+                .any(|worker| worker.view.borrow().refuses_producers),
             queues: shared.meter.queues.troubled(self.node.clock().now()),
             unreachable_leaders: shared.unreached.leaders(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
