@@ -335,8 +335,8 @@ impl Producers {
 
     /// Lets the state exceed its limit by a sixteenth. So one search for the oldest producers serves many batches.
     fn bound(&mut self) {
-        let bytes_max = self.producers_max * PRODUCER_MEMORY_BYTES;
-        if self.memory_bytes > bytes_max + bytes_max / 16 {
+        let bytes_max = self.producers_max.saturating_mul(PRODUCER_MEMORY_BYTES);
+        if self.memory_bytes > bytes_max.saturating_add(bytes_max / 16) {
             self.keep_latest(bytes_max);
         }
     }
