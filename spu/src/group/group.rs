@@ -97,6 +97,7 @@ struct Holder {
 pub(super) struct Group {
     pub(super) epoch: u64,
     pub(super) members: BTreeMap<String, Member>,
+    session_max: Duration,
     holders: BTreeMap<PartitionId, Holder>,
     target: Assignment,
     assignor: Assignor,
@@ -174,6 +175,7 @@ impl Group {
             answers.push((ticket, Ok(told)));
         } else if let Some(member) = self.members.get_mut(&id) {
             member.waiting = Some((ticket, now + beat.wait_max));
+            self.session_max = self.session_max.max(member.session);
             let told = member.told.clone();
             let has_no_news = self.holders.len() == holders && told == Some(self.assigned(&id));
             if has_no_news && !beat.wait_max.is_zero() && self.has_target_for(&id, image) {
@@ -213,6 +215,7 @@ impl Group {
         client.clone_into(&mut member.client);
         (member.instance_id, member.topics, member.session) = (instance_id, topics, session);
         member.heard_at = member.heard_at.max(now);
+        self.session_max = self.session_max.max(session);
         has_changed
     }
 
@@ -284,6 +287,7 @@ impl Group {
 
     pub(super) fn remove(&mut self, id: &str) {
         self.members.remove(id);
+        self.session_max = self.members.values().map(|member| member.session).max().unwrap_or_default();
         self.holders.retain(|_, holder| holder.member != id);
     }
 
@@ -451,9 +455,9 @@ impl Group {
         waits.chain(sessions).chain(self.wait_until).min()
     }
 
-    /// The longest session timeout of its members.
+    /// No member has a longer session timeout.
     pub(super) fn session_max(&self) -> Duration {
-        self.members.values().map(|member| member.session).max().unwrap_or_default()
+        self.session_max
     }
 }
 
