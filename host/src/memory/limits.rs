@@ -12,6 +12,8 @@ pub struct Texts {
     pub meminfo: String,
     /// `/proc/pressure/memory`.
     pub pressure: String,
+    /// `/proc/spl/kstat/zfs/arcstats`, on a machine with ZFS.
+    pub zfs_cache: String,
     /// The control groups of this process, from its own one up.
     pub groups: Vec<GroupTexts>,
 }
@@ -102,7 +104,18 @@ fn machine(texts: &Texts) -> Option<Limit> {
     };
     let (bytes, available) = (kib("MemTotal:")?, kib("MemAvailable:")?);
     let possible = bytes > 0 && available <= bytes;
+    let available = available.saturating_add(spare_zfs_cache(&texts.zfs_cache).unwrap_or(0)).min(bytes);
     possible.then(|| Limit { of: LimitOf::Machine, bytes, available, stalls: stalls(&texts.pressure) })
+}
+
+/// ZFS has a cache of its own, which `MemAvailable` counts as used. It shrinks to `c_min` when memory is needed.
+fn spare_zfs_cache(text: &str) -> Option<u64> {
+    // Each line has a name, a type and a number of bytes.
+    let bytes = |name: &str| {
+        let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+        line.split_whitespace().nth(1)?.parse::<u64>().ok()
+    };
+    bytes("size ")?.checked_sub(bytes("c_min ")?)
 }
 
 fn group(texts: &GroupTexts, most: u64) -> Option<Limit> {
@@ -154,7 +167,7 @@ mod tests {
             stat: stat.to_owned(),
             pressure: String::new(),
         };
-        let texts = Texts { meminfo: MEMINFO.to_owned(), pressure: String::new(), groups: vec![group] };
+        let texts = Texts { meminfo: MEMINFO.to_owned(), groups: vec![group], ..Texts::default() };
         let found = limits(&texts);
         assert_eq!(found.last().map(|limit| limit.bytes), Some(TOTAL));
         found.iter().find(|limit| limit.of != LimitOf::Machine).map(|limit| (limit.bytes, limit.available))
@@ -219,5 +232,16 @@ mod tests {
         assert_eq!(limit(group("/system.slice/x"), 512 << 20), "cgroup limit 512MiB of /system.slice/x");
         assert_eq!(limit(group("/"), 1 << 30), "cgroup limit 1GiB of this container");
         assert_eq!(limit(LimitOf::Machine, 8 << 30), "memory 8GiB of this machine");
+    }
+
+    #[test]
+    fn the_cache_of_zfs_is_free_above_its_minimum() {
+        let meminfo = "MemTotal: 8192 kB\nMemAvailable: 1024 kB\n";
+        for (size, available) in [(100, 1 << 20), (5 << 20, 5 << 20), (64 << 20, 8 << 20)] {
+            let zfs_cache =
+                format!("name type data\nc_min   4   1048576\ndata_size   4   7\nsize   4   {size}\n");
+            let texts = Texts { meminfo: meminfo.to_owned(), zfs_cache, ..Texts::default() };
+            assert_eq!(limits(&texts)[0].available, available, "{size}");
+        }
     }
 }

@@ -83,6 +83,7 @@ impl Memory {
             Files::Kernel { mounts } => Texts {
                 meminfo: read("/proc/meminfo"),
                 pressure: read("/proc/pressure/memory"),
+                zfs_cache: read("/proc/spl/kstat/zfs/arcstats"),
                 // Somebody may move the process to another group while it runs.
                 groups: groups::of(&read("/proc/self/cgroup"), mounts).into_iter().map(group).collect(),
             },
