@@ -120,12 +120,14 @@ fn instance(dir: &OwnedFd) -> Option<u64> {
     }
 }
 
-/// The kernel's name of the underlying device, such as `sda1` or `dm-0`.
+/// The kernel's name of the underlying device, such as `sda1` or `dm-0`. Not from `/sys/dev/block`, which podman hides.
 fn block_device(dir: &OwnedFd) -> Option<String> {
     let device = sys::fstat(dir).ok()?.st_dev;
-    let link = format!("/sys/dev/block/{}:{}", sys::major(device), sys::minor(device));
-    let target = std::fs::read_link(link).ok()?;
-    Some(target.file_name()?.to_str()?.to_owned())
+    let numbers = [sys::major(device), sys::minor(device)].map(|number| number.to_string());
+    // Each line has the major number, the minor number, the size and the name.
+    let devices = std::fs::read_to_string("/proc/partitions").ok()?;
+    let line = devices.lines().find(|line| line.split_whitespace().take(2).eq(&numbers))?;
+    line.split_whitespace().nth(3).map(str::to_owned)
 }
 
 /// The UUID of a btrfs, which is its name in sysfs. The first word of `f_fsid` is the first word of the UUID,
