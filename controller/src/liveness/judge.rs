@@ -115,7 +115,12 @@ impl Judge {
 
     fn judge_one(&mut self, spu: SpuId, now: Duration, state: &ClusterState) -> Vec<Command> {
         let held = self.is_held(now);
-        let settings = self.settings;
+        let mut settings = self.settings;
+        // A hold leaves the work to steadier nodes. The only node would wait for nobody.
+        if state.spus().len() == 1 {
+            settings.flap_hold = Duration::ZERO;
+            settings.stall_hold = Duration::ZERO;
+        }
         let hold = self.flaps.hold(spu, now, &settings);
         let (Some(track), Some(record)) = (self.tracks.get_mut(&spu), state.spu(spu)) else {
             return Vec::new();
