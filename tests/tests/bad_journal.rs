@@ -128,7 +128,8 @@ async fn rot_in_the_last_record_refuses_to_start() {
     let (_, entries, _) = records(&data);
     let last = *entries.last().unwrap();
     let before = overwrite(&data, "journal/a.log", last + 60, &[0xff]);
-    assert_refused(&cluster, &data, &["journal/a.log", &format!("damaged at byte {last}"), "--id"]).await;
+    assert_refused(&cluster, &data, &["journal/a.log", &format!("damaged at byte {last}"), "another id"])
+        .await;
     overwrite(&data, "journal/a.log", last + 60, &before);
     // After an orderly stop, the head covers all records up to the last byte.
     cluster.controller(1).start().expect("started");
@@ -164,9 +165,9 @@ async fn a_journal_of_another_length_refuses_to_start() {
 async fn a_journal_that_is_gone_refuses_to_start() {
     let (cluster, data) = used().await;
     let disk = RealDisk::open(&data).unwrap();
-    disk.rename("journal/a.log", "journal/kept").unwrap();
+    disk.rename("journal/a.raft", "journal/kept").unwrap();
     assert_refused(&cluster, &data, &["journal/a.log", "missing"]).await;
-    disk.rename("journal/kept", "journal/a.log").unwrap();
+    disk.rename("journal/kept", "journal/a.raft").unwrap();
     disk.rename("journal", "kept").unwrap();
     assert_refused(&cluster, &data, &["journal/a.log", "missing"]).await;
     disk.rename("kept", "journal").unwrap();
@@ -178,17 +179,18 @@ async fn an_identity_that_is_corrupt_or_gone_refuses_to_start() {
     let (cluster, data) = used().await;
     let first = overwrite(&data, "controller.id", 0, &[0xff; 64]);
     let second = overwrite(&data, "controller.id", 4096, &[0xff; 64]);
-    assert_refused(&cluster, &data, &["damaged", "controller.id", "restore it", "another --id"]).await;
+    assert_refused(
+        &cluster,
+        &data,
+        &["damaged", "controller.id", "restore the data directory", "another id"],
+    )
+    .await;
     overwrite(&data, "controller.id", 0, &first);
     overwrite(&data, "controller.id", 4096, &second);
     let disk = RealDisk::open(&data).unwrap();
     disk.rename("controller.id", "kept").unwrap();
-    assert_refused(
-        &cluster,
-        &data,
-        &["controller.id is missing, although there is a journal", "another --id"],
-    )
-    .await;
+    assert_refused(&cluster, &data, &["controller.id is missing, although there is a journal", "another id"])
+        .await;
     disk.rename("kept", "controller.id").unwrap();
     assert_restored(cluster).await;
 }

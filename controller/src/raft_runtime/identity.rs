@@ -25,7 +25,7 @@ use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_storage::fs::{DiskError, DiskFile, LockGuard, OpenMode, SharedDisk};
 use plimsoll_storage::slots::{self, Kind, PAIR_BYTES, SLOT_BYTES};
 
-use super::journal::{FileJournal, JournalError, JournalSettings, Recovered};
+use super::journal::{FileJournal, JournalError, JournalSettings, REMEDY, Recovered};
 use super::recall::Standing;
 use super::standings::{KeptStandings, Standings};
 
@@ -45,7 +45,7 @@ pub enum DataDirError {
     },
     /// The directory belongs to another controller or cluster. Exit code 5.
     #[error(
-        "data directory {dir} belongs to {found}, but this process is {wanted}; give the --id of the directory, or another --data-dir"
+        "data directory {dir} belongs to {found}, but this process is {wanted}; start it with the id of the directory, or give another --data-dir"
     )]
     ForeignIdentity {
         /// Path of the directory.
@@ -64,7 +64,7 @@ pub enum DataDirError {
         dir: String,
     },
     /// `--bootstrap` was given, but the directory contains other files.
-    #[error("data directory {dir} is not empty (it holds {entry}); --bootstrap needs an empty one")]
+    #[error("data directory {dir} is not empty (it holds {entry}); a new controller needs an empty one")]
     NotEmpty {
         /// Path of the directory.
         dir: String,
@@ -92,9 +92,7 @@ pub enum DataDirError {
     },
     /// The identity file can't be read, or it is missing although there is a journal. Restore the file, or
     /// return under a new id.
-    #[error(
-        "data directory {dir} is damaged: {why}; restore it, or start a new controller with another --id"
-    )]
+    #[error("data directory {dir} is damaged: {why}; {REMEDY}")]
     Damaged {
         /// Path of the directory.
         dir: String,

@@ -17,7 +17,7 @@ use super::disk_room::{DiskRoom, RoomSense};
 use super::election::ElectionTimeout;
 use super::handle::{JournalState, RaftHandle, View};
 use super::identity::Identity;
-use super::journal::{Journal, JournalError, Recovered};
+use super::journal::{Journal, JournalError, REMEDY, Recovered};
 use super::log_store::LogStore;
 use super::members::Linker;
 use super::metadata::feed::MetadataFeed;
@@ -63,9 +63,7 @@ pub enum StartError {
     #[error(transparent)]
     Level(#[from] LevelConflict),
     /// The snapshot in the journal can't be read.
-    #[error(
-        "the snapshot in journal {journal} is unreadable: {why}; restore the data directory, or start a new controller with another --id"
-    )]
+    #[error("the snapshot in journal {journal} is unreadable: {why}; {REMEDY}")]
     Snapshot {
         /// Path of the journal.
         journal: String,
@@ -74,7 +72,7 @@ pub enum StartError {
     },
     /// The journal lacks entries that had been applied.
     #[error(
-        "journal {journal} ends at entry {last}, but this controller had already applied entry {applied}: the journal is an older copy; restore the latest data directory, or start a new controller with another --id"
+        "journal {journal} ends at entry {last}, but this controller had already applied entry {applied}: the journal is an older copy; {REMEDY}"
     )]
     JournalBehind {
         /// Path of the journal.

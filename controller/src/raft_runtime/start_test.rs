@@ -73,7 +73,7 @@ async fn a_journal_that_ends_before_what_was_applied_was_rolled_back() {
     let before = site.contents();
     let error = site.start(&[1]).await.expect_err("refused");
     assert!(matches!(&error, StartError::JournalBehind { last: 2, applied: 3, .. }), "{error:?}");
-    assert_says(&error, &["entry 2", "entry 3", "an older copy", "journal", "another --id"]);
+    assert_says(&error, &["entry 2", "entry 3", "an older copy", "journal", "another id"]);
     assert_eq!(site.contents(), before);
     // A store that is not ahead of the journal is accepted.
     store.write(&applied(2)).expect("memory");
@@ -95,7 +95,7 @@ async fn a_snapshot_that_is_none_is_named() {
         let before = site.contents();
         let error = site.start(&[1]).await.expect_err("refused");
         assert!(matches!(&error, StartError::Snapshot { .. }), "{error:?}");
-        assert_says(&error, &["snapshot", "journal", "restore", "another --id"]);
+        assert_says(&error, &["snapshot", "journal", "restore", "another id"]);
         assert_eq!(site.contents(), before);
     }
     contents.snapshot.data = good;

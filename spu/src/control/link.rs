@@ -45,9 +45,7 @@ pub struct ControlSettings {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
     /// The controllers belong to another cluster than the data directories. Exit code 5.
-    #[error(
-        "the data directories belong to cluster {ours}, but the controllers to another one: {message}; check --controller and --data-dir"
-    )]
+    #[error("the data directories belong to cluster {ours}, but the controllers to another one: {message}")]
     OtherCluster {
         /// Cluster of the data directories.
         ours: ClusterId,

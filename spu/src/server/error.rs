@@ -29,7 +29,9 @@ pub enum StartError {
         directory: String,
     },
     /// The data directory belongs to another node or cluster. Exit code 5.
-    #[error("{0}; give the --id and the --controller that it belongs to, or another --data-dir")]
+    #[error(
+        "{0}; start it with the id and the controllers that it belongs to, or give another --data-dir; if those are lost, see docs/recovery.md"
+    )]
     OtherIdentity(String),
     /// The data directory can't be opened. Exit code 1.
     #[error("{directory}: {why}")]

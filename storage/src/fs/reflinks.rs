@@ -93,7 +93,8 @@ impl Files {
 
 /// Gives a file its own blocks.
 fn separate(dir: &OwnedFd, path: &str) -> Result<(), Errno> {
-    let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    // Follows links, as the writer of the file does. The journal of a controller is behind one.
+    let flags = OFlags::RDWR | OFlags::CLOEXEC;
     let file = retry_on_intr(|| sys::openat(dir, path, flags, Mode::empty()))?;
     // Check first: separating changes the times of the file even if nothing is shared.
     if !shares(&file)? {

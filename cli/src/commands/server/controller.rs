@@ -409,9 +409,8 @@ impl ControllerFile {
         // The port is chosen only when the controller listens, so its address can't be told to others. A
         // single controller needs no other.
         if !(address == listen && listens.takes_any_port() && !listens.is_wildcard()) {
-            Address::parse_reachable(&address).map_err(|why| {
-                wrong(format!("'{address}' {why}; give --advertise or --controller {id}@HOST:PORT"))
-            })?;
+            Address::parse_reachable(&address)
+                .map_err(|why| wrong(format!("'{address}' {why}; give --advertise HOST:PORT")))?;
         }
         peers.insert(id, address);
         let mut settings = ControllerSettings::new(id, peers);
@@ -569,7 +568,9 @@ pub(super) async fn start(plan: Plan, listener: Listener, host: &Host) -> Result
     let host = &Host { network: host.network.clone().with_web_authorities(web), ..host.clone() };
     let disk = ControllerSettings::open_disk(&data_dir)?;
     let (id, peers) = (settings.raft.id, settings.raft.peers.clone());
+    super::journal_links::restore(&data_dir);
     let controller = Controller::start(host.clone(), settings, disk, Path::new(&data_dir), listener).await?;
+    super::journal_links::make(&data_dir);
     let peers: Vec<String> = peers.iter().map(|(id, address)| format!("{id}@{address}")).collect();
     tracing::info!(
         "controller {id} of cluster {} listens at {}, data in {}; controllers: {}",

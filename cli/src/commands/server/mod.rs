@@ -4,6 +4,7 @@ mod console;
 mod controller;
 mod heap;
 mod http;
+mod journal_links;
 mod keys;
 mod libraries;
 mod limits;
