@@ -2,7 +2,7 @@
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use crate::exit::{Code, Failure};
@@ -98,7 +98,17 @@ impl Drop for Unfinished {
 pub(crate) fn make_data_dir(path: &Path) -> Result<(), Failure> {
     let parents = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     let made = parents.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(path));
-    made.map_err(|error| Failure::new(Code::Failed, format!("{}: {error}", path.display())))
+    made.map_err(|error| {
+        let mut why = format!("{}: {error}", path.display());
+        let seen = path.ancestors().find_map(|part| Some((part, part.metadata().ok()?.uid())));
+        if let Some((part, owner)) = seen.filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {
+            why += &format!(
+                "; {} belongs to user {owner}, so give it to the user of the server",
+                part.display()
+            );
+        }
+        Failure::new(Code::Failed, why)
+    })
 }
 
 /// Opens a file for reading.

@@ -79,6 +79,16 @@ pub enum DiskError {
         /// The operation, for people.
         operation: &'static str,
     },
+    /// The process has no permission. It counts like [`DiskError::Unknown`].
+    #[error(
+        "no permission for {path}, which belongs to user {owner}; give the whole data directory to the user of the server (chown -R)"
+    )]
+    Denied {
+        /// The file, or the directory that hides it, for people.
+        path: String,
+        /// Its user id.
+        owner: u32,
+    },
     /// An unclassified error. Three in a row make the volume Failed{append_errors}.
     #[error("{}, in {operation}", classify::words(*errno))]
     Unknown {

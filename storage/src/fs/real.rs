@@ -32,6 +32,15 @@ const RESERVING: [u64; 3] = [
     0x0102_1994, // tmpfs
 ];
 const XFS: u64 = 0x5846_5342;
+/// Filesystems that cache writes for a server, and learn only at a sync that it has no room (fsync(2)). A failed sync is final
+/// for a volume. So files there are written through (`O_DSYNC`), and a full disk fails the write.
+const REMOTE: [u64; 5] = [
+    0x6969,      // NFS
+    0xFF53_4D42, // CIFS
+    0xFE53_4D42, // SMB2
+    0x00C3_6400, // CephFS
+    0x6573_5546, // FUSE
+];
 
 /// One data directory on a filesystem of the host.
 #[derive(Debug)]
@@ -44,6 +53,8 @@ pub struct RealDisk {
     host_mount: Option<HostMount>,
     /// Becomes false if the filesystem turns out to have no fallocate.
     reserves: Arc<AtomicBool>,
+    /// True for the [`REMOTE`] filesystems.
+    writes_through: bool,
     /// Set where copies share blocks with their original. Allocated blocks are writable there only while they
     /// are not shared.
     own_blocks: Option<OwnBlocks>,
@@ -74,7 +85,9 @@ impl RealDisk {
             }
             other => other,
         }
-        .map_err(|errno| classify(Operation::Open, errno, 0, || None))?;
+        .map_err(|errno| {
+            denied(root, errno).unwrap_or_else(|| classify(Operation::Open, errno, 0, || None))
+        })?;
         let unnamed = |errno| classify(Operation::Stat, errno, 0, || None);
         let identity = MountIdentity::of(&dir).map_err(unnamed)?;
         let mount = mount_id(&dir, Path::new("")).map_err(unnamed)?;
@@ -88,6 +101,7 @@ impl RealDisk {
             mount,
             host_mount,
             reserves: Arc::new(AtomicBool::new(RESERVING.contains(&magic))),
+            writes_through: REMOTE.contains(&magic),
             own_blocks: (magic == XFS).then(OwnBlocks::default),
             held: Arc::default(),
         })
@@ -107,6 +121,17 @@ impl RealDisk {
     fn error(&self, operation: Operation, errno: Errno) -> DiskError {
         classify(operation, errno, 0, || sample(&self.dir).ok())
     }
+
+    fn error_at(&self, path: &str, operation: Operation, errno: Errno) -> DiskError {
+        denied(&self.root.join(path), errno).unwrap_or_else(|| self.error(operation, errno))
+    }
+}
+
+/// Names the obstacle if a permission is missing: the last part of the path that this process can see.
+fn denied(path: &Path, errno: Errno) -> Option<DiskError> {
+    let mut parts = path.ancestors().filter(|_| errno == Errno::ACCESS);
+    let (path, found) = parts.find_map(|part| Some((part, sys::stat(part).ok()?)))?;
+    Some(DiskError::Denied { path: path.display().to_string(), owner: found.st_uid })
 }
 
 /// Creates the directory for its owner only, and syncs its parents. Without that, a power loss could remove the
@@ -118,7 +143,7 @@ fn make_durably(root: &Path) -> Result<(), DiskError> {
     let made = parents.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(root));
     made.map_err(|error| {
         let errno = Errno::from_io_error(&error).unwrap_or(Errno::IO);
-        classify(Operation::CreateDir, errno, 0, || None)
+        denied(root, errno).unwrap_or_else(|| classify(Operation::CreateDir, errno, 0, || None))
     })?;
     for dir in root.ancestors().skip(1) {
         // A parent that this process may not open is the operator's responsibility.
@@ -169,15 +194,20 @@ impl Disk for RealDisk {
             OpenMode::Write => (Operation::Open, OFlags::RDWR),
             OpenMode::CreateNew => (Operation::Create, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL),
         };
-        let flags = flags | OFlags::CLOEXEC;
+        let mut flags = flags | OFlags::CLOEXEC;
+        flags.set(OFlags::DSYNC, self.writes_through);
         let permissions = Mode::from_raw_mode(0o640);
         let fd = retry_on_intr(|| sys::openat(&*self.dir, relative(path), flags, permissions))
-            .map_err(|errno| self.error(operation, errno))?;
-        Ok(Box::new(RealFile { fd, reserves: Arc::clone(&self.reserves) }))
+            .map_err(|errno| self.error_at(path, operation, errno))?;
+        Ok(Box::new(RealFile {
+            fd,
+            reserves: Arc::clone(&self.reserves),
+            writes_through: self.writes_through,
+        }))
     }
 
     fn list(&self, dir: &str) -> Result<Vec<DirEntry>, DiskError> {
-        let failed = |errno| self.error(Operation::List, errno);
+        let failed = |errno| self.error_at(dir, Operation::List, errno);
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd =
             retry_on_intr(|| sys::openat(&*self.dir, relative(dir), flags, Mode::empty())).map_err(failed)?;
@@ -203,7 +233,7 @@ impl Disk for RealDisk {
         let permissions = Mode::from_raw_mode(0o750);
         match retry_on_intr(|| sys::mkdirat(&*self.dir, relative(dir), permissions)) {
             Ok(()) | Err(Errno::EXIST) => Ok(()),
-            Err(errno) => Err(self.error(Operation::CreateDir, errno)),
+            Err(errno) => Err(self.error_at(dir, Operation::CreateDir, errno)),
         }
     }
 
@@ -274,7 +304,7 @@ impl Disk for RealDisk {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
         let permissions = Mode::from_raw_mode(0o640);
         let fd = retry_on_intr(|| sys::openat(&*self.dir, relative(path), flags, permissions))
-            .map_err(|errno| self.error(Operation::Create, errno))?;
+            .map_err(|errno| self.error_at(path, Operation::Create, errno))?;
         let file = File::from(fd);
         fs2::FileExt::try_lock_exclusive(&file).map_err(|error| {
             let errno = Errno::from_io_error(&error).unwrap_or(Errno::AGAIN);
@@ -337,9 +367,15 @@ fn is_there(root: &Path, file: &HeldFile) -> Result<bool, Errno> {
 struct RealFile {
     fd: OwnedFd,
     reserves: Arc<AtomicBool>,
+    writes_through: bool,
 }
 
 impl RealFile {
+    /// A write-through that fails may leave all of its `asked` bytes in the cache, so the caller must cut them off.
+    fn write_error(&self, errno: Errno, written: usize, asked: usize) -> DiskError {
+        Self::error(Operation::Write, errno, if self.writes_through { asked } else { written })
+    }
+
     fn error(operation: Operation, errno: Errno, written: usize) -> DiskError {
         classify(operation, errno, written as u64, || None)
     }
@@ -368,7 +404,7 @@ impl DiskFile for RealFile {
                 Ok(0) => return Err(DiskError::Unknown { errno: 0, operation: Operation::Write.name() }),
                 Ok(taken) => written += taken,
                 Err(Errno::INTR) => {}
-                Err(errno) => return Err(Self::error(Operation::Write, errno, written)),
+                Err(errno) => return Err(self.write_error(errno, written, bytes.len())),
             }
         }
         Ok(())
@@ -382,7 +418,7 @@ impl DiskFile for RealFile {
         let taken = match rustix::io::pwritev(&self.fd, &parts, offset) {
             Ok(taken) => taken,
             Err(Errno::INTR) => 0,
-            Err(errno) => return Err(Self::error(Operation::Write, errno, 0)),
+            Err(errno) => return Err(self.write_error(errno, 0, first.len() + second.len())),
         };
         let mut at = 0;
         for piece in pieces {
@@ -397,8 +433,13 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> Result<(), DiskError> {
-        // Not retried on EINTR either: a failed sync is final, whatever the errno.
-        sys::fdatasync(&self.fd).map_err(|errno| Self::error(Operation::Sync, errno, 0))
+        match sys::fdatasync(&self.fd) {
+            // The kernel repeats the error of a write on each other descriptor of the file. That write was refused, and all
+            // that succeeded are durable.
+            Err(Errno::NOSPC | Errno::DQUOT) if self.writes_through => Ok(()),
+            // Not retried on EINTR either: a failed sync is final, whatever the errno.
+            synced => synced.map_err(|errno| Self::error(Operation::Sync, errno, 0)),
+        }
     }
 
     fn set_len(&self, len: u64) -> Result<(), DiskError> {

@@ -230,7 +230,7 @@ impl Sensor {
             }
             DiskError::OutOfSpace { cause, .. } => Event::NoSpace { cause: *cause, repeat },
             DiskError::VolumeFailed { cause, .. } => Event::VolumeFailed(*cause),
-            DiskError::Unknown { .. } => Event::Unclassified,
+            DiskError::Denied { .. } | DiskError::Unknown { .. } => Event::Unclassified,
             DiskError::NotFound { .. }
             | DiskError::AlreadyExists { .. }
             | DiskError::Locked
@@ -261,6 +261,7 @@ impl Sensor {
                 | DiskError::AlreadyExists { .. }
                 | DiskError::Locked
                 | DiskError::Exhausted { .. }
+                | DiskError::Denied { .. }
                 | DiskError::Unknown { .. },
             ) => Event::CanaryFailed { attempt, cause: None },
         };

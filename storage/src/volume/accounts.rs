@@ -370,7 +370,7 @@ impl SpaceAccounts {
         repeat: Repeat,
         now: Duration,
     ) -> Vec<Command> {
-        self.unclassified |= matches!(error, DiskError::Unknown { .. });
+        self.unclassified |= matches!(error, DiskError::Denied { .. } | DiskError::Unknown { .. });
         if let DiskError::OutOfSpace { cause, .. } = error {
             self.ledger.met_no_space(*cause);
         }

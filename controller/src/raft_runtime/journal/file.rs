@@ -201,7 +201,7 @@ impl FileJournal {
     fn refuse(&mut self, error: DiskError) -> JournalError {
         let mut error = error;
         match &error {
-            DiskError::Unknown { .. } => {
+            DiskError::Denied { .. } | DiskError::Unknown { .. } => {
                 self.unknown_errors += 1;
                 if self.unknown_errors >= UNKNOWN_ERRORS_MAX {
                     error =
@@ -537,6 +537,7 @@ fn classify(error: DiskError) -> JournalError {
         | DiskError::AlreadyExists { .. }
         | DiskError::Locked
         | DiskError::Exhausted { .. }
+        | DiskError::Denied { .. }
         | DiskError::Unknown { .. } => JournalError::Refused(error),
     }
 }
