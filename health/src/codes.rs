@@ -254,7 +254,7 @@ codes! {
         next "plimsoll disk"
         alert Alert::As(Code::DiskNearFull);
     PartitionNoLeader "PARTITION_NO_LEADER" Critical
-        cause "No live node has a replica of a partition that is known to be complete."
+        cause "No live node has a replica of a partition that is known to be complete. Or its leader can't open its files."
         effect "Producers can't write to it, and consumers can't read new records."
         remedy "Bring back the nodes that hold its replicas. If they will not come back, `plimsoll partition elect PARTITION --dry-run` shows what another leader may lose."
         next "plimsoll topic describe TOPIC"
@@ -349,7 +349,7 @@ codes! {
         next "plimsoll log dump DIRECTORY --records"
         alert ticket(60, Per::Volume, Source::Subject);
     ReplicaDamaged "REPLICA_DAMAGED" Degraded
-        cause "A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment."
+        cause "A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment. Or its node can't open its files."
         effect "The partition has one complete copy less. If no other replica can lead, consumers wait for these records."
         remedy "Do what the finding says: start the nodes with the other replicas and mount their disks, or make room on the disk. The replica is then filled automatically. If a disk damages records repeatedly, replace it."
         next "plimsoll disk --spu SPU"

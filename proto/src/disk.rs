@@ -60,6 +60,13 @@ impl v1::DamagedReplica {
 impl v1::VolumeFacts {
     /// Other files are worth naming if they take more than this part of a volume.
     pub const OTHERS_PART: u64 = 4;
+    /// Largest number of unopened replicas that a volume names.
+    pub const UNOPENED_MAX: usize = 16;
+
+    /// True for the volume of `plimsoll standalone`.
+    pub fn is_beside_controller(&self) -> bool {
+        self.controller_bytes > 0
+    }
 
     /// Number of damaged replicas, named or not.
     pub fn count_damaged(&self) -> u32 {
@@ -70,7 +77,8 @@ impl v1::VolumeFacts {
     /// Space that other files take. Not known during a drill, because the free bytes are not real then.
     pub fn others_bytes(&self) -> Option<u64> {
         let is_known = self.capacity_bytes > 0 && !self.unknown && self.drill_ms == 0;
-        let ours = self.used_bytes.saturating_add(self.preallocated_unused_bytes);
+        let logs = self.used_bytes.saturating_add(self.preallocated_unused_bytes);
+        let ours = logs.saturating_add(self.controller_bytes);
         is_known.then(|| self.capacity_bytes.saturating_sub(self.free_bytes).saturating_sub(ours))
     }
 }

@@ -24,7 +24,7 @@ pub fn may_recover(state: &ClusterState, folder: &[u8]) -> bool {
 }
 
 /// True if users have created no topic.
-pub(super) fn is_unused(state: &ClusterState) -> bool {
+pub fn is_unused(state: &ClusterState) -> bool {
     state.topics.values().all(|topic| is_internal(&topic.name))
 }
 

@@ -47,6 +47,10 @@ pub(super) fn refuse_old_copy(
     {
         return Ok(());
     }
+    // A copy of `plimsoll standalone` has a controller of its own, so this is the original.
+    if state.spus().len() == 1 && request.volumes.iter().any(v1::VolumeFacts::is_beside_controller) {
+        return Ok(());
+    }
     // Version 0.1 noted neither its runs nor how much it held, so nothing shows the age of its directories.
     let knows_no_run = |volume: &v1::VolumeFacts| volume.known_nonces == [request.start_nonce.clone()];
     if record.holdings.is_empty() && !request.volumes.is_empty() && request.volumes.iter().all(knows_no_run) {
@@ -96,6 +100,20 @@ mod tests {
                 ..Default::default()
             };
             assert_eq!(refuse_old_copy(&cluster.state, &request, doubts).is_ok(), is_admitted, "{case}");
+        }
+    }
+
+    #[test]
+    fn only_the_single_node_of_a_standalone_moves_without_that_word() {
+        let doubts = Doubts { old_volumes: vec![volume(1)], missed_a_run: true, ..Doubts::default() };
+        for (nodes, controller_bytes, is_admitted) in [(1, 1, true), (1, 0, false), (3, 1, false)] {
+            let request = v1::RegisterRequest {
+                spu_id: 1,
+                address: "new:1".to_owned(),
+                volumes: vec![v1::VolumeFacts { controller_bytes, ..Default::default() }],
+                ..Default::default()
+            };
+            assert_eq!(refuse_old_copy(&Cluster::of(nodes).state, &request, &doubts).is_ok(), is_admitted);
         }
     }
 

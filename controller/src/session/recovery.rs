@@ -2,13 +2,14 @@
 
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::remote::MANIFEST_NAME_BYTES_MAX;
 use plimsoll_proto::v1::{self, ErrorDetail};
 
 use super::recovery_room::Room;
 use super::shared::Shared;
 use super::{access, answer, request, topics};
-use crate::cluster::{ClusterState, SpuState, may_recover, object_store};
+use crate::cluster::{ClusterState, SpuState, is_unused, may_recover, object_store};
 use crate::raft_runtime::View;
 
 /// Finds the reasons against a recovery before it fences the old cluster.
@@ -66,8 +67,15 @@ pub(super) fn room(shared: &Shared, state: &ClusterState) -> Result<Room, ErrorD
 
 /// Refuses a change of a user's topic during a recovery. The back-up may have that name.
 pub(super) fn allow_change(shared: &Shared, topic: &str) -> Result<(), ErrorDetail> {
-    let is_recovering =
-        object_store(&shared.leading()?.state).is_some_and(v1::ObjectStoreInfo::is_recovering);
+    let state = &shared.leading()?.state;
+    let awaits = |spu: &SpuId| {
+        shared.facts.get(*spu).and_then(|heard| heard.process).is_some_and(|process| process.awaits_recovery)
+    };
+    let is_recovering = match object_store(state) {
+        Some(store) => store.is_recovering(),
+        // A node records the store only after it has reached it. A topic from that time would turn `await_recovery` off.
+        None => is_unused(state) && state.spus().keys().any(awaits),
+    };
     if is_recovering && topic != OFFSETS_TOPIC { Err(plimsoll_proto::backup::recovering()) } else { Ok(()) }
 }
 

@@ -113,6 +113,9 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
         {
             return Err(answer::invalid("the list of damaged replicas or nonces of a volume is too long"));
         }
+        if volume.unopened.len() > v1::VolumeFacts::UNOPENED_MAX {
+            return Err(answer::invalid("the list of unopened replicas of a volume is too long"));
+        }
         if volume.open_transactions.len() > v1::VolumeFacts::OPEN_TRANSACTIONS_MAX
             || volume.open_transactions.iter().any(|open| open.topic_id.len() != 16)
         {

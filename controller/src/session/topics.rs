@@ -51,6 +51,8 @@ pub(super) async fn create(
         if !internal {
             new.inherit(&view.state, request.mirror.is_some());
             super::remote::allow(shared, &new.config).await?;
+            // The request may have waited for the first node, which awaits a recovery.
+            super::recovery::allow_change(shared, name.as_str())?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));

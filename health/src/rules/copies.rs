@@ -81,7 +81,7 @@ pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
     }
 }
 
-/// Adds damaged replicas that other replicas repair, or can't repair at the moment.
+/// Adds damaged replicas that other replicas repair, or can't repair at the moment, and replicas that can't be opened.
 pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Occurrences) {
     let names = || vec![("SPU", spu.to_string())];
     for replica in facts.damaged_replicas.iter().filter(|replica| replica.lacks_records() && !replica.lost) {
@@ -104,6 +104,12 @@ pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
             Member { name: format!("{partition} on spu {spu}"), detail, since_ms },
             names(),
         );
+    }
+    for replica in &facts.unopened {
+        let Some(partition) = partition(picture, &replica.topic_id, replica.partition) else { continue };
+        let detail = format!("can't be opened: {}", replica.why);
+        let member = Member { name: format!("{partition} on spu {spu}"), detail, since_ms: None };
+        found.add_at(Subject::of_volume(spu, facts), Code::ReplicaDamaged, member, names());
     }
     let named = saturate::<u32>(facts.damaged_replicas.len());
     if facts.replicas_damaged > named {

@@ -32,6 +32,11 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
                 found.add(code, member, vec![("TOPIC", topic.name.clone())]).places = places;
             };
             let is_down = partition.is_down(nodes.0.get(&partition.leader).map(|(info, _)| *info));
+            if let Some(why) = nodes.unopened_at_leader(&topic.topic_id, partition).filter(|_| !is_down) {
+                let detail = format!("its leader on spu {} can't open it: {why}", partition.leader);
+                add(Code::PartitionNoLeader, detail, None, Vec::new());
+                continue;
+            }
             if let Some((code, detail)) = fault(partition, is_down, config.min_in_sync) {
                 let since_ms = changed_ms.get(&(&topic.topic_id, partition.index)).copied();
                 add(code, detail, since_ms, nodes.awaited(partition, code));
@@ -56,6 +61,15 @@ impl Nodes<'_> {
     fn place(&self, replica: &ReplicaAssignment) -> Subject {
         let node = self.0.get(&replica.spu_id);
         node.map_or(Subject::Node(replica.spu_id), |(info, _)| Subject::of_replica(info, &replica.volume_id))
+    }
+
+    /// The error, if the leader can't open its replica.
+    fn unopened_at_leader(&self, topic_id: &[u8], partition: &PartitionInfo) -> Option<&str> {
+        let volumes = self.0.get(&partition.leader).into_iter().flat_map(|(_, spu)| &spu.volumes);
+        let mut unopened = volumes.flat_map(|facts| &facts.unopened);
+        let found =
+            unopened.find(|replica| replica.topic_id == topic_id && replica.partition == partition.index);
+        found.map(|replica| replica.why.as_str())
     }
 
     /// The volumes for whose replicas a partition with this fault waits.

@@ -4652,6 +4652,23 @@ pub struct VolumeFacts {
     /// Absent unless replicas wait for records from the back-up.
     #[prost(message, optional, tag = "209")]
     pub refill: ::core::option::Option<VolumeRefill>,
+    /// Replicas here whose files the node can't open or create; at most 16.
+    #[prost(message, repeated, tag = "240")]
+    pub unopened: ::prost::alloc::vec::Vec<UnopenedReplica>,
+    /// Size of the journal of a controller that shares the process and the data directory with this node; 0 without one.
+    #[prost(uint64, tag = "241")]
+    pub controller_bytes: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnopenedReplica {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The last error, for people.
+    #[prost(string, tag = "3")]
+    pub why: ::prost::alloc::string::String,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5146,6 +5163,9 @@ pub struct ProcessFacts {
     /// At most 16.
     #[prost(message, repeated, tag = "11")]
     pub login_faults: ::prost::alloc::vec::Vec<LoginFault>,
+    /// True if a storage node has the setting `await_recovery`.
+    #[prost(bool, tag = "240")]
+    pub awaits_recovery: bool,
 }
 /// Something that a server needs to check logins, and that is missing or old.
 #[allow(clippy::all)]

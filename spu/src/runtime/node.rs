@@ -53,6 +53,8 @@ pub struct VolumeTuning {
     pub dirty_bytes_max: u64,
     /// Number of logs that keep their file open, for all volumes together. Default 256.
     pub open_logs_max: usize,
+    /// Size of the journal of a controller in the same process and data directory. It does not count as other files. Default 0.
+    pub controller_bytes: u64,
     /// Time and speed of scrubs.
     pub scrub: ScrubSettings,
     /// A thread may stay awake between small batches that come quickly. Default true.
@@ -75,6 +77,7 @@ impl Default for VolumeTuning {
             reserve_bytes: None,
             retention_interval: Duration::from_secs(5 * 60),
             dirty_bytes_max: 64 << 20,
+            controller_bytes: 0,
             open_logs_max: 256,
             scrub: ScrubSettings::default(),
             busy_poll: false,
@@ -156,6 +159,7 @@ impl Node {
                 disk: disk.clone(),
                 scrub: settings.tuning.scrub,
                 busy_poll: settings.tuning.busy_poll,
+                controller_bytes: settings.tuning.controller_bytes,
                 control: control.clone(),
                 log_budget: log_budget.clone(),
             };

@@ -162,6 +162,9 @@ pub struct SpuSettings {
     pub tls_optional: bool,
     /// File with revocation lists of the authorities.
     pub tls_crl: Option<PathBuf>,
+    /// Not a key: `plimsoll standalone` sets it. See [`VolumeTuning::controller_bytes`].
+    #[serde(skip)]
+    pub controller_bytes: u64,
 }
 
 impl Default for SpuSettings {
@@ -223,6 +226,7 @@ impl Default for SpuSettings {
             tls_server_names: Vec::new(),
             tls_optional: false,
             tls_crl: None,
+            controller_bytes: 0,
         }
     }
 }
@@ -427,6 +431,7 @@ impl SpuSettings {
             reserve_bytes: self.reserve.map(|reserve| reserve.0),
             retention_interval: self.retention_check_interval.0,
             dirty_bytes_max: self.dirty_bytes_max.0,
+            controller_bytes: self.controller_bytes,
             busy_poll: self.busy_poll && !self.no_busy_poll,
             scrub: ScrubSettings { interval: self.scrub_interval.0, bytes_a_second: self.scrub_rate.0 },
             ..VolumeTuning::default()

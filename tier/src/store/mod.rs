@@ -228,7 +228,7 @@ impl Store {
     /// A node that only reads takes the marker of another cluster.
     pub async fn offer(&self, cluster: ClusterId) -> ObjectStoreInfo {
         let url = self.0.url.clone();
-        let awaits_recovery = self.0.awaits_recovery.load(Ordering::Relaxed);
+        let awaits_recovery = self.awaits_recovery();
         if self.is_read_only() {
             let marker = self.persist(|| self.any_marker()).await;
             return ObjectStoreInfo {
@@ -273,6 +273,11 @@ impl Store {
     /// A new cluster that records this store turns its clients away until it is recovered.
     pub fn await_recovery(&self) {
         self.0.awaits_recovery.store(true, Ordering::Relaxed);
+    }
+
+    /// True after [`Self::await_recovery`].
+    pub fn awaits_recovery(&self) -> bool {
+        self.0.awaits_recovery.load(Ordering::Relaxed)
     }
 
     /// True after [`Self::forbid_changes`].

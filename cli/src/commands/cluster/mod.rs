@@ -34,8 +34,8 @@ pub(crate) enum ClusterCommand {
     Stop(stop::StopArgs),
     /// Shows the state of the cluster: a verdict, each problem, and what to do about it
     Health(QueryArgs),
-    /// Succeeds only if clients can write; for the health check of a container
-    Ready(QueryArgs),
+    /// Succeeds only if clients can write, or with --consumers if they can read; for the health check of a container
+    Ready(ready::ReadyArgs),
     /// Prints counters and alerts of the whole cluster, in the text format of Prometheus
     Metrics(QueryArgs),
     /// Shows controllers, storage nodes and partitions

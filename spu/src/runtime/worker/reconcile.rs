@@ -130,6 +130,7 @@ impl Reconcile<'_> {
         self.retry.uncreated.clear();
         self.follow_feature_level(image);
         self.delete_unwanted(image, &desired);
+        self.logs.unopened.retain(|partition, _| desired.contains_key(partition));
         self.shares.assign(desired.values().map(|wanted| (wanted.partition, &wanted.config)));
         self.accounts.kept.assign(desired.values().map(|wanted| (wanted.partition, &wanted.config)));
         self.logs.tiered.assign(desired.values().map(|wanted| (wanted.partition, &wanted.config)));
@@ -355,17 +356,14 @@ impl Reconcile<'_> {
                 Err(error) => {
                     self.retry.unfinished = true;
                     if !matches!(error, AppendError::OutOfSpace { .. } | AppendError::Later { .. }) {
-                        self.logs.context.report(
-                            partition.to_string(),
-                            "the node can't create a replica",
-                            &error.to_string(),
-                        );
+                        self.note_unopened(partition, "the node can't create a replica", &error);
                     }
                     self.logs.check_failed();
                     return false;
                 }
             }
         }
+        self.logs.unopened.remove(partition);
         let known = self.logs.replicas.get(partition).map(|replica| &replica.settings);
         if known != Some(&settings) {
             if settings.flush == FlushPolicy::Ack {
@@ -406,16 +404,22 @@ impl Reconcile<'_> {
             Err(error) => {
                 self.retry.unfinished = true;
                 if !matches!(error, AppendError::OutOfSpace { .. }) {
-                    self.logs.context.report(
-                        partition.to_string(),
-                        "the node can't open a replica",
-                        &error.to_string(),
-                    );
+                    self.note_unopened(partition, "the node can't open a replica", &error);
                 }
                 self.logs.check_failed();
                 false
             }
         }
+    }
+
+    /// Tells the log and health that a replica has no open log.
+    fn note_unopened(&mut self, partition: &PartitionId, what: &'static str, error: &AppendError) {
+        let why = match error {
+            AppendError::Temporary(error) => error.to_string(),
+            other => other.to_string(),
+        };
+        self.logs.context.report(partition.to_string(), what, &why);
+        self.logs.unopened.insert(*partition, why);
     }
 
     /// Takes a replica as the start of the node would have done.

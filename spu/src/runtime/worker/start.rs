@@ -85,6 +85,7 @@ pub(crate) struct Start {
     pub(crate) disk: SharedDisk,
     pub(crate) scrub: ScrubSettings,
     pub(crate) busy_poll: bool,
+    pub(crate) controller_bytes: u64,
     pub(crate) control: mpsc::Sender<ControlRequest>,
     pub(crate) log_budget: LogBudget,
 }
@@ -153,6 +154,9 @@ impl Start {
         let activity = context.activity.clone();
         let mut accounts = RoomAccounts::new(&volume);
         let mut logs = LocalLogs::new(context, volume);
+        logs.controller_bytes = self.controller_bytes;
+        logs.unopened
+            .extend(recovery.failed.iter().map(|(partition, error)| (*partition, error.to_string())));
         accounts.adopt_all(&mut logs);
         logs.doubts.after_open(&logs.volume, recovery);
         let mut worker = Worker {

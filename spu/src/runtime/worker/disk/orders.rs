@@ -90,7 +90,10 @@ fn reclaim_to(
         // A drill pretends that space is taken. With the real number here, that space would seem to
         // belong to other programs. 0 means unknown.
         used_bytes: match facts.drill {
-            None => facts.used_bytes.saturating_add(facts.preallocated_bytes),
+            None => facts
+                .used_bytes
+                .saturating_add(facts.preallocated_bytes)
+                .saturating_add(logs.controller_bytes),
             Some(_) => 0,
         },
         ..planned(&plan, &guards, starts)

@@ -9,6 +9,7 @@ pub(crate) mod replica;
 pub(crate) mod testing;
 pub(crate) mod waiting_followers;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
@@ -33,6 +34,10 @@ pub(crate) struct LocalLogs {
     pub(crate) doubts: Doubts,
     pub(crate) due: Due,
     pub(crate) tiered: TieredLogs,
+    /// Replicas whose files can't be opened or created, each with the last error.
+    pub(crate) unopened: BTreeMap<PartitionId, String>,
+    /// See [`VolumeTuning::controller_bytes`](crate::runtime::VolumeTuning::controller_bytes).
+    pub(crate) controller_bytes: u64,
     has_failed: bool,
 }
 
@@ -46,6 +51,8 @@ impl LocalLogs {
             doubts: Doubts::default(),
             due: Due::default(),
             tiered: TieredLogs::default(),
+            unopened: BTreeMap::new(),
+            controller_bytes: 0,
             has_failed: false,
         }
     }

@@ -180,6 +180,11 @@ fn wire_facts(
     let mut shown = refusal::wire_facts(&logs.context.place, facts, now);
     shown.replicas = saturate::<u32>(logs.replicas.len());
     shown.filesystem = logs.volume.filesystem();
+    shown.controller_bytes = logs.controller_bytes;
+    for (partition, why) in logs.unopened.iter().take(v1::VolumeFacts::UNOPENED_MAX) {
+        let topic_id = partition.topic_id.to_bytes();
+        shown.unopened.push(v1::UnopenedReplica { topic_id, partition: partition.index, why: why.clone() });
+    }
     (shown.set_aside, shown.records_set_aside) = records_set_aside(logs);
     if let Some(room) = fullest_offsets(logs) {
         (shown.offsets_bytes, shown.offsets_limit_bytes) = (room.keys_bytes, room.keys_limit_bytes);
