@@ -62,7 +62,7 @@ enum Command {
     /// Runs, lists, cordons and drains storage nodes; also `node` or `broker`
     #[command(subcommand, aliases = ["node", "broker"])]
     Spu(spu::SpuCommand),
-    /// Runs a whole server in one process, for a laptop or a test
+    /// Runs a whole server in one process, for one machine or a test
     Standalone(server::StandaloneArgs),
     /// Starts, stops and shows clusters
     #[command(subcommand)]

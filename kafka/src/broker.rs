@@ -8,6 +8,8 @@ use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_proto::buffer_pool::{BufferPool, PoolSizes};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::settings::{AUTO_CREATE, KAFKA_PARTITIONS};
 use plimsoll_spu::group::Groups;
 use plimsoll_spu::queue::Queues;
 use plimsoll_spu::runtime::NodeHandle;
@@ -121,6 +123,16 @@ impl Broker {
 
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.node.metadata()
+    }
+
+    /// True if a topic is created when a client asks for it. A default of the cluster overrides the setting of the node.
+    pub(crate) fn creates_topics(&self, image: &MetadataImage) -> bool {
+        image.settings.default_of(AUTO_CREATE).map_or(self.auto_create_topics, |value| value > 0)
+    }
+
+    /// Partitions of a topic for which a client gives no number. A default of the cluster overrides the setting of the node.
+    pub(crate) fn new_partitions(&self, image: &MetadataImage) -> u32 {
+        image.settings.default_of(KAFKA_PARTITIONS).map_or(self.default_partitions, saturate)
     }
 
     /// Logs a problem with a client at once, and repeats it rarely.

@@ -72,11 +72,11 @@ async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
         drop(broker.host.clock.timeout(CREATED_WAIT_MAX, created).await);
     }
     let missing = names.filter(|name| is_valid(name) && image.topic_by_name(name).is_none());
-    if !broker.auto_create_topics {
+    if !broker.creates_topics(&image) {
         // A node that has just started knows no topic yet.
         return missing.filter(|_| image.version.0 > 0).for_each(|name| broker.missing_topics.report(name));
     }
-    let config = TopicConfig { partitions: broker.default_partitions, ..TopicConfig::default() };
+    let config = TopicConfig { partitions: broker.new_partitions(&image), ..TopicConfig::default() };
     let created = join_all(missing.map(|name| broker.controllers.create_topic(name, config)));
     // A topic that can't be created stays unknown in the answer. The controllers go on if this wait ends.
     drop(broker.host.clock.timeout(CREATED_WAIT_MAX, created).await);

@@ -120,7 +120,9 @@ macro_rules! features {
 }
 
 // Each row has the form: Name = 16, "words for messages";
-features! {}
+features! {
+    CreationDefaults = 16, "a default for the creation of topics by Kafka clients";
+}
 
 impl fmt::Display for Feature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

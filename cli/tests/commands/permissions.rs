@@ -159,6 +159,8 @@ fn a_cluster_with_a_first_administrator_is_never_open() {
     let (cluster, mut server) = secured_with("first-admin", &["--first-admin", "admin"]);
     assert!(cluster.ends(8, "Jane_Doe", &["topic", "delete", "secrets"]).contains("lacks the permission"));
     assert!(!cluster.ends(0, "admin", &["events"]).contains("added the rule"), "it came with the cluster");
+    // The start stores its defaults in spite of the permissions.
+    cluster.until("admin", &["topic", "defaults", "list"], "auto-create");
     terminate(&mut server);
     let (code, _, said) = plimsoll(&["config", "check", "standalone", "--first-admin", "admin"]);
     assert!(code == 7 && said.contains("first_admin needs tls_ca"), "{code}: {said}");

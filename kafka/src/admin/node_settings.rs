@@ -37,7 +37,7 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Setting>, Refu
     let directories: Vec<&str> = me.volumes.iter().map(|volume| volume.path.as_str()).collect();
     let fixed = [
         ("advertised.listeners", advertised::all(&me, protocol), Kind::Text),
-        ("auto.create.topics.enable", broker.auto_create_topics.to_string(), Kind::Boolean),
+        ("auto.create.topics.enable", broker.creates_topics(&image).to_string(), Kind::Boolean),
         ("broker.id", broker.me().to_string(), Kind::Int),
         ("broker.rack", me.rack.clone(), Kind::Text),
         ("compression.type", "producer".to_owned(), Kind::Text),
@@ -47,7 +47,7 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Setting>, Refu
         ("log.cleanup.policy", "delete".to_owned(), Kind::List),
         ("log.dirs", directories.join(","), Kind::List),
         ("node.id", broker.me().to_string(), Kind::Int),
-        ("num.partitions", broker.default_partitions.to_string(), Kind::Int),
+        ("num.partitions", broker.new_partitions(&image).to_string(), Kind::Int),
         ("unclean.leader.election.enable", "false".to_owned(), Kind::Boolean),
     ];
     let fixed = fixed.map(|(name, value, kind)| Setting { name, value, source: Source::StartOfNode, kind });

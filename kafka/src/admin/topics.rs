@@ -104,7 +104,7 @@ pub(crate) async fn create(
 async fn create_one(broker: &Broker, topic: &CreatableTopic, only_check: bool) -> Result<TopicInfo, Refused> {
     let image = broker.image();
     check_new_name(&image, &topic.name)?;
-    let Shape { partitions, replicas, nodes } = shape(&image, topic, broker.default_partitions)?;
+    let Shape { partitions, replicas, nodes } = shape(&image, topic, broker.new_partitions(&image))?;
     let mut settings = Settings::default();
     for config in &topic.configs {
         let empty = || Refused::new(Code::InvalidConfig, format!("{} has no value", shown(&config.name)));

@@ -60,12 +60,9 @@ pub(crate) struct View {
 
 impl View {
     pub(crate) fn of(broker: &Broker) -> Self {
-        Self {
-            image: broker.image(),
-            me: broker.me(),
-            advertised: broker.advertised.clone(),
-            creates_topics: broker.auto_create_topics,
-        }
+        let image = broker.image();
+        let creates_topics = broker.creates_topics(&image);
+        Self { image, me: broker.me(), advertised: broker.advertised.clone(), creates_topics }
     }
 }
 

@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::kafka::KafkaSetting;
-use super::{ALL, Kind, group, letters};
+use super::{ALL, FOR_CREATION, KAFKA_PARTITIONS, Kind, TopicSetting, group, letters};
 use crate::invalid::Invalid;
 use crate::topic::{ConfigError, REPLICAS_MAX, with_defaults};
 use crate::v1::{
@@ -41,6 +41,11 @@ impl ClusterSettings {
     /// The defaults for new topics.
     pub fn defaults(&self) -> TopicDefaults {
         self.topic_defaults.clone().unwrap_or_default()
+    }
+
+    /// The default for one setting.
+    pub fn default_of(&self, setting: &TopicSetting) -> Option<u64> {
+        self.topic_defaults.as_ref()?.get(setting)
     }
 
     /// Returns the settings after these changes.
@@ -110,10 +115,12 @@ fn checked(
 }
 
 fn change_default(defaults: &mut TopicDefaults, change: &TopicDefaultChange) -> Result<(), SettingsError> {
-    let setting = ALL.iter().find(|setting| setting.field == change.field && setting.has_cluster_default());
+    let mut known = ALL.iter().copied().chain(FOR_CREATION);
+    let setting = known.find(|setting| setting.field == change.field && setting.has_cluster_default());
     let setting = setting.ok_or_else(|| SettingsError::Unknown(change.field.clone()))?;
     let fits = |value: u64| match setting.kind {
         Kind::Choice(choices) => choices.iter().any(|choice| choice.value == value),
+        _ if setting == KAFKA_PARTITIONS && value == 0 => false,
         _ => value <= setting.largest(),
     };
     match change.value {
@@ -172,6 +179,8 @@ mod tests {
         for (changes, cause) in [
             (default("cleanup_policy", Some(1)), "can't be set"),
             (default("flush", Some(77)), "not valid"),
+            (default("kafka_partitions", Some(0)), "not valid"),
+            (default("kafka_partitions", Some(10_001)), "not valid"),
             (default("min_in_sync", Some(17)), "min_in_sync"),
             (default("segment_bytes", Some(64 << 10)), "must not exceed segment_bytes"),
             (group_default(group::LETTER_TOPIC, Some("letters")), "can't be set"),

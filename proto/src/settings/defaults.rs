@@ -1,13 +1,39 @@
 //! The defaults of a cluster for new topics (`docs/rfcs/0054-defaults.md`). Pure.
 
+use super::field::Access;
 use super::table::{CLEANUP_POLICY, IS_PROTECTED, MIN_IN_SYNC, NEEDS_KEYS, ON_PRESSURE, TIMESTAMP_AFTER_MAX};
-use super::{ALL, TopicSetting};
+use super::{ALL, Choice, Kind, TopicSetting};
 use crate::compaction::LIMITS;
-use crate::topic::{REPLICAS_MAX, keeps_everything, with_defaults, with_request};
+use crate::topic::{PARTITIONS_MAX, REPLICAS_MAX, keeps_everything, with_defaults, with_request};
 use crate::v1::{AlterTopicRequest, TopicConfig, TopicDefaults};
 
 /// New topics refuse times that are further ahead, as in Kafka 4. One such record would spoil every search by time.
 const TIMESTAMP_AFTER_MS_DEFAULT: u64 = 3_600_000;
+
+/// Defaults that only a cluster has, and no topic. They override `auto_create_topics` and `default_partitions` of the nodes.
+pub const FOR_CREATION: [&TopicSetting; 2] = [AUTO_CREATE, KAFKA_PARTITIONS];
+
+/// See [`FOR_CREATION`].
+pub const AUTO_CREATE: &TopicSetting = &TopicSetting::new(
+    "auto_create",
+    "Whether a topic is created when a Kafka client asks for one that does not exist",
+    Kind::Choice(&[
+        Choice { name: "off", value: 0, about: "The client gets an error" },
+        Choice { name: "on", value: 1, about: "The topic is created" },
+    ]),
+    Access::without_field(1),
+)
+.flag("auto-create");
+
+/// See [`FOR_CREATION`].
+pub const KAFKA_PARTITIONS: &TopicSetting = &TopicSetting::new(
+    "kafka_partitions",
+    "Partitions of a topic for which a Kafka client gives no number",
+    Kind::Count,
+    Access::without_field(PARTITIONS_MAX as u64),
+)
+.flag("kafka-partitions")
+.default(1);
 
 /// The configuration for a new topic with these settings. Those that say "no limit" or "off" win over the defaults of the
 /// cluster, too.

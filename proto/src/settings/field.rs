@@ -18,6 +18,20 @@ pub(super) struct Access {
     pub(super) largest: u64,
 }
 
+impl Access {
+    /// For a setting that no topic has.
+    pub(super) const fn without_field(largest: u64) -> Self {
+        Self {
+            read: |_| None,
+            write: |_, _| {},
+            read_request: |_| None,
+            write_request: |_, _| {},
+            is_optional: false,
+            largest,
+        }
+    }
+}
+
 /// The type of a field in a message.
 pub(super) trait Field: Copy {
     const IS_OPTIONAL: bool = false;

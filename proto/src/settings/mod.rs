@@ -24,7 +24,7 @@ use std::ops::RangeInclusive;
 
 pub use builder::TopicSettings;
 pub use cluster::SettingsError;
-pub use defaults::new_config;
+pub use defaults::{AUTO_CREATE, FOR_CREATION, KAFKA_PARTITIONS, new_config};
 pub use table::ALL;
 
 use self::kafka::{KafkaSetting, Values};

@@ -7,15 +7,17 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::marker::PhantomData;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::{TypedValueParser, ValueParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use plimsoll_advice::settings::parse;
 use plimsoll_host::HttpUrl;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_host::tls::ServerName;
+use plimsoll_proto::settings::TopicSetting;
 use plimsoll_spu::server::NamedListener;
 use serde::de::DeserializeOwned;
 use toml::Value;
@@ -59,8 +61,12 @@ pub(crate) enum Kind {
     Size,
     /// A length of time, such as "500ms".
     Span,
+    /// A value of this setting of a topic.
+    Setting(&'static TopicSetting),
     /// True if the flag is given.
     Switch,
+    /// As [`Kind::Switch`], for a key whose default may be true: the flag also takes `=false`.
+    Boolean,
 }
 
 /// A key of the settings.
@@ -134,15 +140,28 @@ impl Key {
             Kind::Percent => value("PERCENT", value_parser!(u32).into()),
             Kind::Size => value("SIZE", checked::<ByteSize>.into()),
             Kind::Span => value("TIME", checked::<Span>.into()),
+            Kind::Setting(setting) => value(
+                "VALUE",
+                ValueParser::new(move |text: &str| parse(setting, text).map(|_| text.to_owned())),
+            ),
             Kind::Switch => argument.action(ArgAction::SetTrue),
+            Kind::Boolean => value("BOOL", value_parser!(bool))
+                .num_args(0..=1)
+                .require_equals(true)
+                .default_missing_value("true"),
         }
     }
 
     fn value(&self, matches: &ArgMatches) -> Option<Value> {
         match self.kind {
-            Kind::Text | Kind::Secret | Kind::File | Kind::Dir | Kind::Address | Kind::Size | Kind::Span => {
-                matches.get_one::<String>(self.name).cloned().map(Value::String)
-            }
+            Kind::Text
+            | Kind::Secret
+            | Kind::File
+            | Kind::Dir
+            | Kind::Address
+            | Kind::Size
+            | Kind::Span
+            | Kind::Setting(_) => matches.get_one::<String>(self.name).cloned().map(Value::String),
             Kind::Dirs => {
                 let from_variable = matches.value_source(self.name) == Some(ValueSource::EnvVariable);
                 let values = matches.get_many::<String>(self.name)?;
@@ -160,7 +179,10 @@ impl Key {
                 let values = matches.get_many::<u32>(self.name)?;
                 Some(Value::Array(values.map(|number| Value::Integer((*number).into())).collect()))
             }
-            Kind::Switch => matches.get_flag(self.name).then_some(Value::Boolean(true)),
+            Kind::Switch | Kind::Boolean => {
+                let is_given = matches.value_source(self.name)? != ValueSource::DefaultValue;
+                is_given.then(|| Value::Boolean(matches.get_flag(self.name)))
+            }
         }
     }
 }
@@ -231,6 +253,18 @@ impl<K> KeyArgs<K> {
         values.extend(self.given);
         self.given = values;
         self
+    }
+
+    /// Takes these keys from a further file, unless they are given otherwise.
+    pub(super) fn with_defaults_from(mut self, path: &Path, names: &[&str]) -> Result<Self, Failure> {
+        let origins = self.origins()?;
+        for (name, value) in plimsoll_host::config::load_toml::<toml::Table>(path)? {
+            if names.contains(&name.as_str()) && !origins.contains_key(&name) {
+                self.sources.insert(name.clone(), path.display().to_string());
+                self.given.insert(name, value);
+            }
+        }
+        Ok(self)
     }
 
     /// Origin of each value that is not a default.

@@ -12,7 +12,7 @@ use toml::{Table, Value};
 use super::controller::ControllerFile;
 use super::keys::{KeyArgs, Keys};
 use super::secured;
-use super::standalone::StandaloneFile;
+use super::standalone::{StandaloneFile, with_kept_keys};
 use crate::connect::{QueryArgs, Sourced};
 use crate::exit::{Code, Failure, Outcome};
 use crate::given;
@@ -79,15 +79,15 @@ pub(crate) fn run(command: ConfigCommand) -> Outcome {
             file.plan()?;
             secured::check(file.tls(), file.tls_crl.as_deref(), secured::named(&file.tls_server_names)?)
         }),
-        Subject::Spu(args) => server(check, "spu", args, |settings: &SpuSettings| {
-            settings.validate()?;
-            settings.open_store(&Host::real())?;
-            secured::check(
-                settings.tls(),
-                settings.tls_crl.as_deref(),
-                secured::named(&settings.tls_server_names)?,
-            )
-        }),
+        Subject::Spu(mut args) => {
+            args.keys = with_kept_keys(args.keys)?;
+            server(check, "spu", args, |settings: &SpuSettings| {
+                settings.validate()?;
+                settings.open_store(&Host::real())?;
+                let servers = secured::named(&settings.tls_server_names)?;
+                secured::check(settings.tls(), settings.tls_crl.as_deref(), servers)
+            })
+        }
         Subject::Standalone(args) => server(check, "standalone", args, StandaloneFile::check),
         Subject::Client(args) => {
             let target = args.connect.target()?;

@@ -14,6 +14,7 @@ use super::keys::object_store;
 use super::keys::{Key, KeyArgs, Keys, Kind, key, tls};
 use super::secured::{named, secured};
 use super::signals::Signals;
+use super::standalone::with_kept_keys;
 use super::{KILLED_WAIT_MAX, LogArgs};
 use crate::exit::{Code, Failure, Outcome};
 
@@ -208,7 +209,7 @@ const KEYS: &[Key] = &[
     KAFKA_LISTENERS,
     key(
         "auto_create_topics",
-        Kind::Switch,
+        Kind::Boolean,
         "",
         "Creates a topic when a Kafka client asks for one that does not exist",
     ),
@@ -255,7 +256,7 @@ impl From<StartError> for Failure {
 pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
     args.log.init()?;
     let mut signals = Signals::install()?;
-    let settings: SpuSettings = args.keys.settings()?;
+    let settings: SpuSettings = with_kept_keys(args.keys)?.settings()?;
     settings.validate()?;
     let memory = settings.doubt_about_memory(&limits(&host.memory.read()));
     settings.doubt().into_iter().chain(memory).for_each(|doubt| tracing::warn!("{doubt}"));

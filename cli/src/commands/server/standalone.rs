@@ -1,9 +1,12 @@
 //! `plimsoll standalone`: a controller and a storage node in one process.
 
 mod awaited;
+mod defaults;
 mod file;
 mod greeting;
 mod help;
+mod kafka_traces;
+mod kept;
 mod shortcuts;
 mod topics;
 
@@ -18,6 +21,7 @@ use tokio::sync::watch;
 
 pub(super) use self::file::StandaloneFile;
 use self::greeting::Greeter;
+pub(super) use self::kept::with_kept_keys;
 use self::shortcuts::Shortcuts;
 pub(super) use self::topics::StartTopic;
 use self::topics::StartTopics;
@@ -67,6 +71,7 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
 async fn run_servers(file: &StandaloneFile, format: Format, signals: &mut Signals, plain: &Host) -> Outcome {
     let (mut plan, mut settings) = file.parts()?;
     let console = file.console()?;
+    kafka_traces::warn(file.data_dir());
     for folder in [&plan.data_dir].into_iter().chain(&settings.data_dirs) {
         make_data_dir(folder)?;
     }
@@ -87,9 +92,10 @@ async fn run_servers(file: &StandaloneFile, format: Format, signals: &mut Signal
         None => None,
     };
 
-    let mut topics = StartTopics::new(file.topics(), &settings, host);
+    let mut topics = StartTopics::new(file.topics(), file.defaults(), &settings, host);
     let (opened, node) = watch::channel(None);
     let prepare = async |settings: &SpuSettings| {
+        kept::write(settings);
         topics.create(&endpoint).await;
         opened.send_replace(Some(settings.clone()));
     };

@@ -6,10 +6,10 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, Args, Subcommand};
 use plimsoll_advice::settings::{exact, readable, typed, with_flags};
 use plimsoll_host::Host;
-use plimsoll_proto::settings::{Kind, TopicSetting};
+use plimsoll_proto::settings::{AUTO_CREATE, FOR_CREATION, KAFKA_PARTITIONS, Kind, TopicSetting};
 use serde::Serialize;
 
-use super::settings::SettingArgs;
+use super::settings::{SettingArgs, parser};
 use crate::change::{Change, ChangeArgs};
 use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
@@ -31,10 +31,26 @@ pub(crate) enum DefaultsCommand {
 pub(crate) struct SetArgs {
     #[command(flatten)]
     settings: SettingArgs<false>,
+    #[arg(long, value_name = "CHOICE", value_parser = parser(AUTO_CREATE), help = AUTO_CREATE.about)]
+    auto_create: Option<u64>,
+    #[arg(long, value_name = "NUMBER", value_parser = parser(KAFKA_PARTITIONS), help = KAFKA_PARTITIONS.about)]
+    kafka_partitions: Option<u64>,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
+}
+
+impl SetArgs {
+    fn value(&self, setting: &TopicSetting) -> Option<u64> {
+        if setting == AUTO_CREATE {
+            self.auto_create
+        } else if setting == KAFKA_PARTITIONS {
+            self.kafka_partitions
+        } else {
+            setting.requested(&self.settings.0)
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -55,9 +71,14 @@ fn hide_unless_it_has_a_default(flag: Arg) -> Arg {
     if has_none { flag.hide(true) } else { flag }
 }
 
+/// As [`with_flags`], and the defaults that no topic has.
+fn all_with_flags() -> impl Iterator<Item = (&'static str, &'static TopicSetting)> {
+    with_flags().chain(FOR_CREATION.into_iter().filter_map(|setting| Some((setting.flag?, setting))))
+}
+
 fn flags() -> PossibleValuesParser {
     PossibleValuesParser::new(
-        with_flags().filter(|(_, setting)| setting.has_cluster_default()).map(|(flag, _)| flag),
+        all_with_flags().filter(|(_, setting)| setting.has_cluster_default()).map(|(flag, _)| flag),
     )
 }
 
@@ -74,18 +95,17 @@ pub(super) async fn run(command: DefaultsCommand, host: &Host) -> Outcome {
     match command {
         DefaultsCommand::List(args) => {
             let values = args.connect.connect(host).await?.admin().topic_defaults().await?;
-            let set = with_flags()
+            let set = all_with_flags()
                 .filter_map(|(flag, setting)| Some((flag, typed(setting, *values.get(setting.field)?))));
             print(args.show, &Listed { defaults: set.collect() }, text)
         }
         DefaultsCommand::Set(args) => {
-            let wanted =
-                with_flags().map(|(flag, setting)| (flag, setting, setting.requested(&args.settings.0)));
+            let wanted = all_with_flags().map(|(flag, setting)| (flag, setting, args.value(setting)));
             change(wanted.filter(|(.., value)| value.is_some()).collect(), &args.connect, args.change, host)
                 .await
         }
         DefaultsCommand::Unset(args) => {
-            let named = with_flags().filter(|(flag, _)| args.settings.iter().any(|name| name == flag));
+            let named = all_with_flags().filter(|(flag, _)| args.settings.iter().any(|name| name == flag));
             change(
                 named.map(|(flag, setting)| (flag, setting, None)).collect(),
                 &args.connect,

@@ -3,8 +3,11 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use plimsoll_advice::settings::typed;
 use plimsoll_host::tls::Servers;
 use plimsoll_kafka::KAFKA_LISTEN;
+use plimsoll_proto::settings::{AUTO_CREATE, KAFKA_PARTITIONS};
+use plimsoll_proto::v1::{ClusterSettings, SettingChanges, TopicDefaultChange};
 use plimsoll_spu::SpuSettings;
 use plimsoll_spu::server::check_addresses;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, MapAccess, Visitor};
@@ -16,6 +19,7 @@ use super::super::controller::{ControllerFile, LISTEN_DEFAULT, Plan};
 use super::super::http::HTTP_LISTEN;
 use super::super::keys::{Key, Keys, Kind, key};
 use super::super::secured;
+use super::defaults::{self, NewDefault};
 use super::topics::StartTopic;
 use crate::exit::{Code, Failure, Outcome};
 
@@ -137,6 +141,7 @@ impl Default for OwnSettings {
 #[derive(Clone, Debug)]
 pub(crate) struct StandaloneFile {
     own: OwnSettings,
+    topic_defaults: Vec<NewDefault>,
     node: SpuSettings,
     controller: ControllerFile,
 }
@@ -154,7 +159,9 @@ fn part<T: DeserializeOwned>(values: &Table, keys: &[Key]) -> Result<T, toml::de
 
 impl Keys for StandaloneFile {
     fn keys() -> Vec<Key> {
-        let (mut keys, defaults) = (OWN_KEYS.to_vec(), other_defaults());
+        let mut keys = OWN_KEYS.to_vec();
+        keys.extend(defaults::keys().map(|(key, _)| key));
+        let defaults = other_defaults();
         for key in passed_on::<SpuSettings>().into_iter().chain(passed_on::<ControllerFile>()) {
             if keys.iter().all(|known| known.name != key.name) {
                 keys.push(if defaults.contains_key(key.name) { key.absent("") } else { key });
@@ -170,6 +177,7 @@ impl StandaloneFile {
         values.extend(given);
         Ok(Self {
             own: part(&values, OWN_KEYS)?,
+            topic_defaults: defaults::given(&values).map_err(<toml::de::Error as de::Error>::custom)?,
             node: part(&values, &passed_on::<SpuSettings>())?,
             controller: part(&values, &passed_on::<ControllerFile>())?,
         })
@@ -189,6 +197,24 @@ impl StandaloneFile {
 
     pub(super) fn topics(&self) -> &[StartTopic] {
         &self.own.create_topics
+    }
+
+    /// The defaults that the cluster keeps, also for nodes that join later.
+    pub(super) fn defaults(&self) -> Vec<NewDefault> {
+        let mut defaults = self.topic_defaults.clone();
+        defaults.push((AUTO_CREATE, Some(self.node.auto_create_topics.into())));
+        let partitions = Some(self.node.default_partitions.into());
+        defaults.push((KAFKA_PARTITIONS, partitions.filter(|count| *count != KAFKA_PARTITIONS.default)));
+        defaults
+    }
+
+    fn check_defaults(&self) -> Outcome {
+        let change =
+            |(setting, value): NewDefault| TopicDefaultChange { field: setting.field.to_owned(), value };
+        let topic_defaults = self.defaults().into_iter().map(change).collect();
+        let changed =
+            ClusterSettings::default().changed(&SettingChanges { topic_defaults, ..Default::default() });
+        changed.map(drop).map_err(|why| Failure::new(Code::Configuration, format!("configuration: {why}")))
     }
 
     pub(super) fn console(&self) -> Result<Option<Beside>, Failure> {
@@ -221,9 +247,11 @@ impl StandaloneFile {
             listen: own.spu_listen,
             advertise: own.spu_advertise,
             controllers: vec![LISTEN_DEFAULT.to_owned()],
+            controller_bytes: 2 * plan.settings.journal.file_bytes,
             ..self.node.clone()
         };
         settings.validate()?;
+        self.check_defaults()?;
         Ok((plan, settings))
     }
 }
@@ -243,6 +271,11 @@ impl Serialize for StandaloneFile {
         }
         values.retain(|name, _| !NOT_PASSED_ON.contains(&name));
         values.extend(Table::try_from(&self.own).map_err(ser::Error::custom)?);
+        for (key, setting) in defaults::keys() {
+            if let Some((_, Some(value))) = self.topic_defaults.iter().find(|(given, _)| *given == setting) {
+                values.insert(key.name.to_owned(), typed(setting, *value).into());
+            }
+        }
         serializer.collect_map(Self::keys().iter().map(|key| (key.name, values.get(key.name))))
     }
 }
@@ -371,7 +404,11 @@ mod tests {
 
     #[test]
     fn a_mistake_is_reported_at_its_place() {
-        for (text, place) in [("\nrack = 'a'", "rack"), ("\nreserve = 'much'", "'much'")] {
+        for (text, place) in [
+            ("\nrack = 'a'", "rack"),
+            ("\nreserve = 'much'", "'much'"),
+            ("\ndefault_retention = 'long'", "'long'"),
+        ] {
             let error = toml::from_str::<StandaloneFile>(text).expect_err(text);
             assert_eq!(error.span().map(|span| &text[span]), Some(place), "{error}");
         }

@@ -1,4 +1,4 @@
-//! Topics that are created at the start.
+//! Topics that are created at the start, after the defaults for them are stored.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use plimsoll_spu::SpuSettings;
 use serde::{Deserialize, Serialize};
 
 use super::super::http::Endpoint;
+use super::defaults::{self, NewDefault};
 use super::greeting::ready;
 
 /// Kafka clients do not wait longer for the topics. They may want to read other ones.
@@ -76,15 +77,23 @@ pub(super) struct StartTopics {
 #[derive(Clone)]
 struct Missing {
     topics: Vec<StartTopic>,
+    /// Empty once they are stored.
+    defaults: Vec<NewDefault>,
     default_partitions: u32,
     controllers: Vec<String>,
     host: Host,
 }
 
 impl StartTopics {
-    pub(super) fn new(topics: &[StartTopic], node: &SpuSettings, host: &Host) -> Self {
+    pub(super) fn new(
+        topics: &[StartTopic],
+        defaults: Vec<NewDefault>,
+        node: &SpuSettings,
+        host: &Host,
+    ) -> Self {
         let missing = Missing {
             topics: topics.to_vec(),
+            defaults,
             default_partitions: node.default_partitions,
             controllers: node.controllers.clone(),
             host: host.clone(),
@@ -94,12 +103,14 @@ impl StartTopics {
 
     /// Tries once. If that fails, warns and goes on in the background. Cancel safe.
     pub(super) async fn create(&mut self, endpoint: &Endpoint) {
-        if self.missing.topics.is_empty() || self.retries.is_some() {
+        if self.retries.is_some() {
             return;
         }
         let host = self.missing.host.clone();
         let first_try = async {
-            ready(endpoint, &host).await;
+            if !self.missing.topics.is_empty() {
+                ready(endpoint, &host).await;
+            }
             self.missing.create().await
         };
         let why = match host.clock.timeout(FIRST_TRY_MAX, first_try).await {
@@ -115,13 +126,19 @@ impl StartTopics {
 impl Missing {
     fn names(&self) -> String {
         let names: Vec<&str> = self.topics.iter().map(|topic| topic.name.as_str()).collect();
-        format!("{} {}", if names.len() == 1 { "topic" } else { "topics" }, names.join(" "))
+        match names.as_slice() {
+            [] => "the defaults for topics".to_owned(),
+            [name] => format!("topic {name}"),
+            names => format!("topics {}", names.join(" ")),
+        }
     }
 
     /// Returns the last refusal, if some topics are still missing. Cancel safe.
     async fn create(&mut self) -> Result<(), String> {
         let client = Client::builder().controllers(&self.controllers).host(self.host.clone());
         let client = client.build().await.map_err(|error| error.to_string())?;
+        defaults::store(&client, &self.defaults).await.map_err(|error| error.to_string())?;
+        self.defaults.clear();
         let mut outcome = Ok(());
         for topic in self.topics.clone() {
             // On a full disk the controller refuses before it looks for the name.
