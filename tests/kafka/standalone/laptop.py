@@ -69,14 +69,19 @@ class Laptop:
         self.environment = {"HOME": str(home), "PATH": f"{binary.parent}:{os.defpath}"}
         # However full the machine's own disk is.
         self.environment["PLIMSOLL_BYTE_LIMIT"] = "256MiB"
+        # The command that starts each server, if it does not start directly.
+        self.wrapper: list[str] = []
         self._started = 0
 
     def start(self, *flags: str | Path, environment: Mapping[str, str] | None = None) -> Server:
+        return self.run("standalone", "-o", "json", *flags, environment=environment)
+
+    def run(self, *words: str | Path, environment: Mapping[str, str] | None = None) -> Server:
         self._started += 1
         log = self.home / f"server-{self._started}.log"
         with log.open("w") as errors:
             process = subprocess.Popen(
-                [self.binary, "standalone", "-o", "json", *flags],
+                [*self.wrapper, self.binary, *words],
                 cwd=self.home,
                 env={**self.environment, **(environment or {})},
                 stdout=subprocess.PIPE,

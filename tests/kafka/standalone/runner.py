@@ -7,7 +7,7 @@ from pathlib import Path
 
 from outcomes import run_each
 
-from . import as_fixture, at_a_terminal, on_disks
+from . import as_fixture, at_a_terminal, on_disks, unattended
 from .laptop import Laptop
 
 STANDALONE = "standalone"
@@ -19,4 +19,5 @@ def run_standalone(binary: Path, folder: Path, only: list[str]) -> Counter[str]:
         with contextlib.ExitStack() as ends:
             yield Laptop(binary.resolve(), folder / case, ends)
 
-    return run_each(STANDALONE, [*on_disks.CASES, *as_fixture.CASES, *at_a_terminal.CASES], laptop, only)
+    cases = [*on_disks.CASES, *as_fixture.CASES, *at_a_terminal.CASES, *unattended.CASES]
+    return run_each(STANDALONE, cases, laptop, only)
