@@ -212,7 +212,9 @@ def a_network_disk_that_fills_is_full_and_not_failed(laptop: Laptop) -> None:
     server = laptop.serve(near / "data", "--create-topic", "events")
     laptop.type("produce events", server, "a\nb\n")
     assert read_and_commit(server.at["kafka"], "events", 1) == [b"a"]
-    laptop.type("topic create flood", server)
+    laptop.type("topic create flood --flush os --flush-interval 1min", server)
+    unsynced = "x" * 100_000 + "\n"
+    laptop.type("produce flood", server, unsynced)
 
     def is_refused() -> bool:
         disks.fill(far)
@@ -221,6 +223,11 @@ def a_network_disk_that_fills_is_full_and_not_failed(laptop: Laptop) -> None:
     until("the refusal", is_refused)
     until("the finding", lambda: "DISK_FULL" in laptop.type("health", server, code=None).stdout)
     assert read_and_commit(server.at["kafka"], "events", 1) == [b"b"]
+    # A stop syncs everything.
+    server.stop()
+    assert not server.logged("sync_failed")
+    server = laptop.serve(near / "data")
+    assert laptop.type("consume flood --count 1", server).stdout == unsynced
     disks.give_back(far)
     write_with_kafka(server.at["kafka"], "events", b"c")
     assert laptop.type("consume events --until-end", server).stdout == "a\nb\nc\n"
