@@ -324,7 +324,11 @@ impl Decider {
         if !self.shared.settings.offsets_topic_early {
             return;
         }
-        let Some(nodes) = self.offsets.due(&view.state, now) else { return };
+        let only_node = view.state.spus().keys().next().filter(|_| view.state.spus().len() == 1);
+        let heard = only_node.and_then(|spu| self.shared.facts.get(*spu));
+        let is_standalone =
+            heard.is_some_and(|heard| heard.volumes.iter().any(v1::VolumeFacts::is_beside_controller));
+        let Some(nodes) = self.offsets.due(&view.state, now, is_standalone) else { return };
         let since = now.saturating_sub(self.shared.settings.facts_fresh);
         let assignable = placement::assignable(&view.state, &self.shared.facts.volumes(since));
         if usize::try_from(assignable).is_ok_and(|assignable| assignable < nodes) {

@@ -31,7 +31,8 @@ impl OffsetsTopic {
     }
 
     /// Returns the number of replicas that must be possible if the topic is to be created now, else `None`.
-    pub(super) fn due(&mut self, state: &ClusterState, now: Duration) -> Option<usize> {
+    /// `plimsoll standalone` does not wait for further nodes.
+    pub(super) fn due(&mut self, state: &ClusterState, now: Duration, is_standalone: bool) -> Option<usize> {
         let nodes = state.spus().len();
         if self.nodes.0 != nodes {
             self.nodes = (nodes, now);
@@ -43,7 +44,7 @@ impl OffsetsTopic {
         let serving =
             state.spus().values().filter(|spu| spu.state == SpuState::Online && spu.gets_replicas()).count();
         let joining = state.spus().values().any(|spu| spu.state == SpuState::Joining);
-        let settled = serving == nodes && now.saturating_sub(self.nodes.1) >= SETTLED;
+        let settled = serving == nodes && (is_standalone || now.saturating_sub(self.nodes.1) >= SETTLED);
         // Nodes that are full or down count: their replicas wait for them.
         let enough = usize::try_from(state.members()).is_ok_and(|members| members >= COPIES) && !joining;
         let tried = self.tried_at.is_some_and(|at| now.saturating_sub(at) < AGAIN);
@@ -71,20 +72,27 @@ mod tests {
     fn three_nodes_make_it_with_the_first_topic() {
         let mut cluster = Cluster::of(3);
         let mut offsets = OffsetsTopic::new(s(0));
-        assert_eq!(offsets.due(&cluster.state, s(1000)), None, "nobody has anything to read");
+        assert_eq!(offsets.due(&cluster.state, s(1000), false), None, "nobody has anything to read");
         cluster.create_topic("t", TOPIC, &[&[1]], 1);
-        assert_eq!(offsets.due(&cluster.state, s(1000)), Some(3));
-        assert_eq!(offsets.due(&cluster.state, s(1009)), None, "an attempt was just made");
-        assert_eq!(offsets.due(&cluster.state, s(1010)), Some(3));
+        assert_eq!(offsets.due(&cluster.state, s(1000), false), Some(3));
+        assert_eq!(offsets.due(&cluster.state, s(1009), false), None, "an attempt was just made");
+        assert_eq!(offsets.due(&cluster.state, s(1010), false), Some(3));
         cluster.create_topic(OFFSETS_TOPIC, TopicId([9; 16]), &[&[1, 2, 3]], 2);
-        assert_eq!(offsets.due(&cluster.state, s(2000)), None);
+        assert_eq!(offsets.due(&cluster.state, s(2000), false), None);
     }
 
     #[test]
     fn a_node_that_is_down_does_not_delay_it() {
         let mut cluster = Cluster::with_topic();
         cluster.offline(3);
-        assert_eq!(OffsetsTopic::new(s(0)).due(&cluster.state, s(0)), Some(3));
+        assert_eq!(OffsetsTopic::new(s(0)).due(&cluster.state, s(0), false), Some(3));
+    }
+
+    #[test]
+    fn standalone_waits_for_no_other_node() {
+        let mut cluster = Cluster::of(1);
+        cluster.create_topic("t", TOPIC, &[&[1]], 1);
+        assert_eq!(OffsetsTopic::new(s(0)).due(&cluster.state, s(0), true), Some(1));
     }
 
     #[test]
@@ -92,22 +100,22 @@ mod tests {
         let mut cluster = Cluster::of(1);
         cluster.create_topic("t", TOPIC, &[&[1]], 1);
         let mut offsets = OffsetsTopic::new(s(0));
-        assert_eq!(offsets.due(&cluster.state, s(0)), None);
-        assert_eq!(offsets.due(&cluster.state, s(59)), None);
+        assert_eq!(offsets.due(&cluster.state, s(0), false), None);
+        assert_eq!(offsets.due(&cluster.state, s(59), false), None);
         cluster.join(2);
-        assert_eq!(offsets.due(&cluster.state, s(60)), None, "another one has come");
+        assert_eq!(offsets.due(&cluster.state, s(60), false), None, "another one has come");
         cluster.done(cluster.spu_state(2, Online, Offline));
-        assert_eq!(offsets.due(&cluster.state, s(120)), None, "one is away");
+        assert_eq!(offsets.due(&cluster.state, s(120), false), None, "one is away");
         cluster.join(3);
         cluster.register_as(2, 2, &[]);
-        assert_eq!(offsets.due(&cluster.state, s(130)), None, "one is on its way");
+        assert_eq!(offsets.due(&cluster.state, s(130), false), None, "one is on its way");
         cluster.done(cluster.spu_state(2, plimsoll_proto::v1::SpuState::Joining, Online));
-        assert_eq!(offsets.due(&cluster.state, s(130)), Some(3));
+        assert_eq!(offsets.due(&cluster.state, s(130), false), Some(3));
 
         let mut small = Cluster::of(2);
         small.create_topic("t", TOPIC, &[&[1]], 1);
         let mut offsets = OffsetsTopic::new(s(0));
-        assert_eq!(offsets.due(&small.state, s(1)), None);
-        assert_eq!(offsets.due(&small.state, s(61)), Some(2));
+        assert_eq!(offsets.due(&small.state, s(1), false), None);
+        assert_eq!(offsets.due(&small.state, s(61), false), Some(2));
     }
 }
