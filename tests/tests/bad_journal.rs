@@ -165,8 +165,10 @@ async fn a_journal_of_another_length_refuses_to_start() {
 async fn a_journal_that_is_gone_refuses_to_start() {
     let (cluster, data) = used().await;
     let disk = RealDisk::open(&data).unwrap();
+    disk.remove_file("journal/a.log").unwrap();
     disk.rename("journal/a.raft", "journal/kept").unwrap();
     assert_refused(&cluster, &data, &["journal/a.log", "missing"]).await;
+    // The last start makes the link again.
     disk.rename("journal/kept", "journal/a.raft").unwrap();
     disk.rename("journal", "kept").unwrap();
     assert_refused(&cluster, &data, &["journal/a.log", "missing"]).await;

@@ -65,7 +65,7 @@ pub(crate) enum Kind {
     Setting(&'static TopicSetting),
     /// True if the flag is given.
     Switch,
-    /// As [`Kind::Switch`], for a key whose default may be true: the flag also takes `=false`.
+    /// As [`Kind::Switch`], for a key whose default may be true: the flag also takes `false`.
     Boolean,
 }
 
@@ -145,10 +145,7 @@ impl Key {
                 ValueParser::new(move |text: &str| parse(setting, text).map(|_| text.to_owned())),
             ),
             Kind::Switch => argument.action(ArgAction::SetTrue),
-            Kind::Boolean => value("BOOL", value_parser!(bool))
-                .num_args(0..=1)
-                .require_equals(true)
-                .default_missing_value("true"),
+            Kind::Boolean => value("BOOL", value_parser!(bool)).num_args(0..=1).default_missing_value("true"),
         }
     }
 

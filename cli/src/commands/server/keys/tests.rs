@@ -109,6 +109,13 @@ fn flags_become_settings() {
 }
 
 #[test]
+fn the_creation_of_topics_is_a_switch_that_also_takes_false() {
+    for (flag, expected) in [("--auto-create-topics", true), ("--auto-create-topics=false", false)] {
+        assert_eq!(parse(&[flag, "--id=3"]).expect(flag).auto_create_topics, expected);
+    }
+}
+
+#[test]
 fn a_comma_in_the_name_of_a_folder_is_part_of_it() {
     for (text, from_variable, expected) in [
         ("/srv/a,b/c", false, &["/srv/a,b/c"][..]),
