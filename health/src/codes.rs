@@ -479,6 +479,12 @@ codes! {
         remedy "Set the clock of that machine, and keep it synchronised (`timedatectl set-ntp true`). No restart is needed."
         next "plimsoll cluster health"
         alert ticket(600, Per::Server, Source::Subject);
+    ClientTooOld "CLIENT_TOO_OLD" Note
+        cause "Within the last 10 minutes, a Kafka client has used a version of a request that Apache Kafka 4 has dropped, too. The finding names its client id and its address."
+        effect "The node closes the connection. That client can't work, and sees only an error such as EOF."
+        remedy "Set the client's Kafka version to 2.1.0 or later (Telegraf: kafka_version, Sarama: Config.Version, kafka-python: api_version). If it has no such setting, upgrade or replace its library."
+        next "plimsoll cluster health"
+        alert Alert::None;
     NotEnforced "PERMISSIONS_NOT_ENFORCED" Note
         cause "The cluster is in the audit mode: servers note the requests that no permission allows, and serve them."
         effect "Everyone who can connect may do everything."

@@ -87,6 +87,18 @@ impl Client {
         if self.login.is_bare() { Ok((wire::bare::header(), frame)) } else { wire::parse(frame) }
     }
 
+    /// Makes health name this client if it is too old. A client that has yet to log in appears only in the log.
+    pub(crate) fn note_if_too_old(&self, broker: &Broker, broken: &Broken) {
+        if let Broken::TooOld { client, api, version } = broken
+            && self.permit.caller != Caller::Nobody
+        {
+            let address = &self.address;
+            broker.node.note_old_client(format!(
+                "client {client:?} at {address} sends {api:?} of version {version}"
+            ));
+        }
+    }
+
     /// Returns the permission that a request needs. For a client that may do everything, this is nothing.
     ///
     /// # Errors

@@ -131,7 +131,10 @@ impl Reader {
                 }
                 Err(broken) => match wire::refuse_version(&frame) {
                     Some((call, answer)) => (call, Due::ready(answer)),
-                    None => return Err(broken.into()),
+                    None => {
+                        self.client.note_if_too_old(&self.broker, &broken);
+                        return Err(broken.into());
+                    }
                 },
             };
             if queue.send(Waiting { call, due, _memory: memory }).await.is_err() {
@@ -272,6 +275,38 @@ mod tests {
             let (arrived, ()) = tokio::join!(arrives, sends);
             assert_eq!(arrived, expected_s, "{part} bytes every {pause_s} s");
         }
+    }
+
+    /// Sends only the header of a request, which must end the connection. Returns the old clients that the node names.
+    async fn old_clients_after(broker: &TestBroker, api: ApiKey, version: i16, client: &str) -> Vec<String> {
+        let id_bytes = u16::try_from(client.len()).expect("a short id");
+        let mut header = Vec::new();
+        header.put_u32(10 + u32::from(id_bytes));
+        header.put_i16(api as i16);
+        header.put_i16(version);
+        header.put_i32(1);
+        header.put_u16(id_bytes);
+        header.put_slice(client.as_bytes());
+        let mut wire = broker.connect();
+        wire.write(&header).await;
+        assert_eq!(wire.answer().await, None);
+        broker.broker.node.control().process_facts().old_clients
+    }
+
+    #[tokio::test]
+    async fn a_client_that_is_too_old_is_named_unless_it_is_a_stranger() {
+        let broker = TestBroker::start().await;
+        assert!(old_clients_after(&broker, ApiKey::Fetch, 99, "too new").await.is_empty());
+        old_clients_after(&broker, ApiKey::Fetch, 3, "meter").await;
+        let named = old_clients_after(&broker, ApiKey::Produce, 2, &"two\nlines".repeat(1000)).await;
+        let [reader, writer] = &named[..] else { panic!("{named:?}") };
+        assert!(reader.contains("\"meter\"") && reader.ends_with("Fetch of version 3"), "{reader}");
+        assert!(writer.len() < 200 && !writer.contains('\n'), "{writer}");
+
+        let users = access(vec![user_with("app", "correct horse", &[7; 16])], Vec::new());
+        let image = MetadataImage { access: users, ..(*broker.broker.image()).clone() };
+        broker.broker.node.control().apply_metadata(Arc::new(image));
+        assert_eq!(old_clients_after(&broker, ApiKey::Fetch, 3, "stranger").await, named);
     }
 
     #[tokio::test]

@@ -78,6 +78,8 @@ impl v1::VolumeFacts {
 impl v1::ProcessFacts {
     /// Largest number of unreachable leaders that a node names.
     pub const UNREACHABLE_MAX: usize = 64;
+    /// Largest number of old clients that a node names.
+    pub const OLD_CLIENTS_MAX: usize = 8;
 }
 
 impl v1::ReplicaReport {

@@ -178,6 +178,12 @@ pub(super) fn process(process: Option<&v1::ProcessFacts>) -> Option<v1::ProcessF
             .take(v1::ProcessFacts::UNREACHABLE_MAX)
             .copied()
             .collect(),
+        old_clients: process
+            .old_clients
+            .iter()
+            .take(v1::ProcessFacts::OLD_CLIENTS_MAX)
+            .map(|text| reason(text))
+            .collect(),
         queues: process.queues.iter().take(v1::ProcessFacts::QUEUES_MAX).cloned().collect(),
         ..process.clone()
     })

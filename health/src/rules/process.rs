@@ -40,6 +40,9 @@ pub(super) fn look(server: &Subject, name: &str, process: Option<&ProcessFacts>,
     if let Some((code, detail)) = process.certificate.and_then(certificate) {
         add(code, detail);
     }
+    if !process.old_clients.is_empty() {
+        add(Code::ClientTooOld, process.old_clients.join("; "));
+    }
     for (code, detail) in super::logins::faults(process) {
         add(code, detail);
     }

@@ -85,6 +85,12 @@ pub(crate) const APIS: &[Api] = &[
     api(ApiKey::DeleteShareGroupOffsets, 0, 0),
 ];
 
+/// Returns the kind of a request if the listener answers only later versions of it.
+pub(crate) fn outdated(key: i16, version: i16) -> Option<ApiKey> {
+    let api = APIS.iter().find(|api| api.key as i16 == key)?;
+    ((0..api.max).contains(&version) && served(key, version).is_none()).then_some(api.key)
+}
+
 /// Returns the row of a request if the listener answers it at this version.
 pub(crate) fn served(key: i16, version: i16) -> Option<Api> {
     let api = APIS.iter().copied().find(|api| api.key as i16 == key)?;

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use super::apis::{APIS, Api, served};
+use super::apis::{APIS, Api, outdated, served};
 use super::pieces::Pieces;
 use super::{Broken, bare, read};
 
@@ -16,6 +16,8 @@ pub(crate) const BYTES_MAX: u32 = 32 << 20;
 const PLAIN_BYTES_MAX: usize = 2 << 20;
 /// Room for the answer to a Produce or Fetch of a few partitions, so that its buffer need not grow.
 const USUAL_ANSWER_BYTES: usize = 512;
+/// A message shows this much of a client id.
+const SHOWN_ID_CHARS_MAX: usize = 64;
 /// Code of a version that the listener does not speak.
 const UNSUPPORTED_VERSION: i16 = 35;
 
@@ -35,6 +37,12 @@ pub(crate) fn parse(frame: Bytes) -> Result<(Call, Bytes), Broken> {
     let (Ok(key), Ok(version)) = (start.try_get_i16(), start.try_get_i16()) else {
         return Err(Broken::Malformed("no header".to_owned()));
     };
+    if let Some(api) = outdated(key, version) {
+        // Later headers only add fields at the end.
+        let header: RequestHeader = read(&mut frame.clone(), 1)?;
+        let client = header.client_id.unwrap_or_default().chars().take(SHOWN_ID_CHARS_MAX).collect();
+        return Err(Broken::TooOld { client, api, version });
+    }
     let api = served(key, version).ok_or(Broken::NotOffered { api: key, version })?;
     let has_records = matches!(api.key, ApiKey::Produce);
     if frame.len() > PLAIN_BYTES_MAX && !has_records {

@@ -35,6 +35,19 @@ pub(crate) enum Broken {
         /// Its version.
         version: i16,
     },
+    /// The client uses a version that Apache Kafka 4 has dropped, too.
+    #[error(
+        "client {client:?} is too old: it sends {api:?} of version {version}; set its Kafka version to 2.1.0 or later \
+         (such as kafka_version or api_version), or upgrade its library"
+    )]
+    TooOld {
+        /// Start of its client id.
+        client: String,
+        /// Kind of the request.
+        api: kafka_protocol::messages::ApiKey,
+        /// Its version.
+        version: i16,
+    },
     /// The client has to log in first.
     #[error(transparent)]
     Denied(#[from] plimsoll_proto::access::Denied),

@@ -5146,6 +5146,9 @@ pub struct ProcessFacts {
     /// At most 16.
     #[prost(message, repeated, tag = "11")]
     pub login_faults: ::prost::alloc::vec::Vec<LoginFault>,
+    /// For people: the Kafka clients that a storage node has lately turned away, because they are too old; at most 8.
+    #[prost(string, repeated, tag = "255")]
+    pub old_clients: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Something that a server needs to check logins, and that is missing or old.
 #[allow(clippy::all)]

@@ -246,6 +246,9 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::RevocationListOutdated, |w| {
             w.status.spus[0].process = login_fault(LoginFaultKind::OutdatedList)
         }),
+        (Code::ClientTooOld, |w| {
+            w.status.spus[0].process.get_or_insert_default().old_clients.push("client".to_owned())
+        }),
         (Code::PartitionRefuses, |w| level(w, DiskLevel::ReadOnly, DiskCause::Bytes, GIB)),
         (Code::UnreadRecordsDeleted, |w| group(w).lost_records = 1),
         (Code::UnreadRecordsAtRisk, |w| group(w).loses_in_ms = Some(60_000)),

@@ -161,6 +161,7 @@ impl ControlHandle<'_> {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate: self.node.host().network.tls().and_then(|tls| tls.end(self.node.clock().wall_ms())),
             login_faults: self.node.gate().login_faults(),
+            old_clients: shared.old_clients.recent(self.node.clock().now()),
         }
     }
 

@@ -193,6 +193,11 @@ impl NodeHandle {
         self.inner.access.clone()
     }
 
+    /// Makes health name a client that is too old. `client` describes it for people.
+    pub fn note_old_client(&self, client: String) {
+        self.shared().old_clients.note(client, self.clock().now());
+    }
+
     /// Queues a batch. Returns once the batch has its place in the order of appends, and after a delay if the
     /// volume slows producers down. The answer, or a refusal, comes through the returned receiver.
     pub async fn produce(&self, job: ProduceJob) -> oneshot::Receiver<ProduceResult> {

@@ -5,6 +5,7 @@ pub(crate) mod expansion;
 pub(crate) mod floors;
 pub(crate) mod memory;
 pub(crate) mod missing;
+mod old_clients;
 pub(crate) mod open_files;
 pub(crate) mod remote;
 mod source_epochs;
@@ -83,6 +84,7 @@ pub(crate) struct Shared {
     pub(crate) expansion: expansion::Expansion,
     pub(crate) remote: remote::Remote,
     pub(crate) unreached: unreached::Unreached,
+    pub(crate) old_clients: old_clients::OldClients,
     pub(crate) source_epochs: source_epochs::SourceEpochs,
     pub(crate) waiting_room: waiting_room::WaitingRoom,
     /// Version of the last update of the metadata. An update that changes nothing makes no new image.
@@ -118,6 +120,7 @@ impl Shared {
             expansion: expansion::Expansion::default(),
             remote: remote::Remote::default(),
             unreached: unreached::Unreached::default(),
+            old_clients: old_clients::OldClients::default(),
             source_epochs: source_epochs::SourceEpochs::default(),
             waiting_room: waiting_room::WaitingRoom::default(),
             heard_version: watch::Sender::new(0),
