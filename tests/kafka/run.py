@@ -25,6 +25,7 @@ from oracle.comparison import run_apache_kafka, run_oracle
 from queues.runner import QUEUES, run_queues
 from secured import run_secured
 from shapes.readers import run_shapes
+from standalone.one_machine import ONE_MACHINE, run_one_machine
 from standalone.runner import STANDALONE, run_standalone
 from suites import SUITES, run_suite
 from testbed.cluster import Cluster
@@ -47,6 +48,7 @@ PARTS = {
     "mirror-and-queues": [*MIRRORS, *QUEUES],
     VERSIONS: [VERSIONS],
     LEVELS: [LEVELS],
+    ONE_MACHINE: [ONE_MACHINE],
 }
 GROUPS = PARTS | {"applications": [*APPLICATIONS]}
 
@@ -134,6 +136,8 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str], only:
                 outcomes += run_levels(binary, builds, folder / name, only)
             elif name == STANDALONE:
                 outcomes += run_standalone(binary, folder / name, only)
+            elif name == ONE_MACHINE:
+                outcomes += run_one_machine(binary, builds, folder / name, only)
             elif name == SHAPES:
                 outcomes += run_shapes(binary, builds, folder / name, only)
             elif name == KAFKA_TOOLS:
