@@ -154,6 +154,14 @@ def advisories(logs: Path) -> Counts:
     return script("cargo", "deny", "--locked", "check")(logs)
 
 
+def package(logs: Path) -> Counts:
+    machine.setup("setup_conda", "actionlint")
+    if not shutil.which("actionlint") or not machine.works("unshare", "--mount", "--net", "true"):
+        return skipped("package: it needs root and actionlint")
+    build_programs()
+    return script("actionlint")(logs) + script("deploy/package/try", str(PROGRAM))(logs)
+
+
 LOGS = ("storage/src/log", "storage/src/segment", "storage/src/recovery", "storage/src/volume")
 DISK = ("storage/src/fs", "storage/src/space")
 KAFKA = ("kafka/", "tests/kafka/", "tests/testbed/")
@@ -267,6 +275,20 @@ PARTS: Sequence[Part] = (
             "tests/kafka/levels",
             "tests/kafka/large_disks.py",
         ),
+    ),
+    Part(
+        "one-machine",
+        7,
+        "the recipes for one machine, and Sentry's consumers on a full disk; needs root",
+        kafka("one-machine"),
+        ("docs/one-machine.md", "docs/bundled-kafka.md", "cli/src/commands/server", "tests/kafka/standalone"),
+    ),
+    Part(
+        "package",
+        2,
+        "the Debian package and the workflow for a release; needs root",
+        package,
+        ("deploy/package", "deploy/systemd", "scripts/package", ".github/"),
     ),
     Part("console", 6, "the web console in a headless Chromium", console(), (*CONSOLE, "advice/", "health/")),
     Part("many-topics", 8, "the web console with 9,000 topics", console("nine_thousand"), CONSOLE),

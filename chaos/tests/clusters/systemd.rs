@@ -3,8 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const UNITS: [(&str, &str); 2] =
-    [("plimsoll-controller.service", "controller"), ("plimsoll-spu.service", "spu")];
+const UNITS: [(&str, &str); 3] = [
+    ("plimsoll-controller.service", "controller"),
+    ("plimsoll-spu.service", "spu"),
+    ("plimsoll-standalone.service", "standalone"),
+];
 
 fn unit(name: &str) -> String {
     let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/systemd");
@@ -49,7 +52,8 @@ fn the_units_read_files_that_the_servers_take() {
     let binary = plimsoll_host::process::find_binary().expect("cargo build -p plimsoll-cli comes first");
     let folder = Folder::new("files");
     for (name, kind) in UNITS {
-        let run = format!("{kind} run --config /etc/plimsoll/{kind}.toml ");
+        let verb = if kind == "standalone" { "" } else { " run" };
+        let run = format!("{kind}{verb} --config /etc/plimsoll/{kind}.toml ");
         assert!(values(&unit(name), "ExecStart").iter().any(|command| command.contains(&run)), "{name}");
         let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/package");
         let text = std::fs::read_to_string(package.join(kind).with_extension("toml")).expect("the file");
@@ -57,7 +61,7 @@ fn the_units_read_files_that_the_servers_take() {
         let replaced =
             |line: &&str| key(line).is_none_or(|own| !example.iter().any(|other| key(other) == Some(own)));
         let several: Vec<&str> = text.lines().filter(replaced).chain(example.iter().copied()).collect();
-        assert!(example.len() > 2, "{kind}: {text}");
+        assert!(example.len() >= 2, "{kind}: {text}");
         for text in [&text, &several.join("\n")] {
             let file = folder.0.join(kind);
             write(&file, text);
@@ -94,17 +98,18 @@ fn a_server_that_came_too_early_is_started_again() {
                 && code != 0
                 && !excepted.into_iter().any(|except| except == code.to_string())
         };
+        let command = match kind {
+            "spu" => "spu run --id 1 --controller 127.0.0.1:9",
+            "controller" => "controller run --id 1 --bootstrap --join-token=x",
+            _ => "standalone --free-ports",
+        };
         for (what, listen, data) in
             [("address", address, folder.0.join(kind)), ("directory", "127.0.0.1:0", fallen.clone())]
         {
             let output = Command::new(&binary)
-                .args([kind, "run", "--id", "1", "--listen", listen, "--data-dir"])
+                .args(command.split(' '))
+                .args(["--listen", listen, "--data-dir"])
                 .arg(&data)
-                .args(if kind == "spu" {
-                    ["--controller", "127.0.0.1:9"]
-                } else {
-                    ["--bootstrap", "--join-token=x"]
-                })
                 .output()
                 .expect("the binary runs");
             let said = String::from_utf8_lossy(&output.stderr);
