@@ -13,6 +13,7 @@ fn main() {
         println!("cargo:rustc-link-search=native={}", dir.display());
     }
     for library in ["snappy", "lz4", "bz2", "z"] {
-        println!("cargo:rustc-link-lib=static={library}");
+        // Without `-bundle` they would come before RocksDB, and GNU ld looks only at later libraries. Rust uses it on arm64.
+        println!("cargo:rustc-link-lib=static:-bundle={library}");
     }
 }
