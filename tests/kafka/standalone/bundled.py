@@ -50,8 +50,8 @@ def settings_of(server: Server, topic: str) -> dict[str, str]:
 
 def on_pressure(laptop: Laptop, server: Server, topic: str) -> tuple[str, int]:
     """Returns the policy, and the age in ms below which it deletes nothing."""
-    config = json.loads(laptop.type(f"topic describe {topic} -o json", server).stdout)["topic"]["config"]
-    return config["on_pressure"], config["min_retention_ms"]
+    config = json.loads(laptop.type(f"topic describe {topic} -o json", server).stdout)["topic"]
+    return config["on_pressure"], config["min_retention_ms"] or 0
 
 
 class Writer:
@@ -86,7 +86,9 @@ class Sentry:
         self.server = start_recipe(laptop, "Sentry", disk / "data")
         self.address = self.server.at["kafka"]
         self.consumers: list[subprocess.Popen[bytes]] = []
-        self.topics: dict[str, dict[str, str]] = json.loads(subprocess.check_output([*self.program, "topics"]))
+        self.topics: dict[str, dict[str, str]] = json.loads(
+            subprocess.check_output([*self.program, "topics"])
+        )
         admin = AdminClient({"bootstrap.servers": self.address})
         # Snuba asks in this way: all at once, with one second of patience.
         wanted = [NewTopic(name, 1, 1, config=config) for name, config in self.topics.items()]

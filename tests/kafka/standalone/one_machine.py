@@ -5,6 +5,7 @@ import json
 import re
 import shutil
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial, update_wrapper
@@ -60,11 +61,12 @@ def a_back_up_of_a_running_server_outlives_its_disk(laptop: Laptop) -> None:
     laptop.type("produce events", server, "a\nb\n")
     assert laptop.type("consume events --group g --from earliest --until-end", server).stdout == "a\nb\n"
     laptop.type("produce events", server, "c\n")
+    written_ms = time.time() * 1000
     laptop.type(turn_on.replace("5min", "10s"), server)
 
     def has_back_up() -> bool:
         state = json.loads(laptop.type("cluster object-store -o json", server).stdout)
-        return state["backup_age_ms"] is not None
+        return bool(state["backup_complete_ms"] > written_ms)
 
     until("the back-up", has_back_up)
     server.process.kill()
