@@ -53,6 +53,8 @@ pub(super) async fn create(
             super::remote::allow(shared, &new.config).await?;
             plimsoll_proto::topic::allow_batches(view.state.feature_level(), new.config.batch_bytes_max)
                 .map_err(|detail| *detail)?;
+            // The request may have waited for the first node, which awaits a recovery.
+            super::recovery::allow_change(shared, name.as_str())?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));

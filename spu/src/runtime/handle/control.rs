@@ -162,6 +162,7 @@ impl ControlHandle<'_> {
             certificate: self.node.host().network.tls().and_then(|tls| tls.end(self.node.clock().wall_ms())),
             login_faults: self.node.gate().login_faults(),
             old_clients: shared.old_clients.recent(self.node.clock().now()),
+            awaits_recovery: self.node.remote().tier().is_some_and(|tier| tier.store.awaits_recovery()),
         }
     }
 
