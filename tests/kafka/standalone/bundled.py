@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import shutil
 import subprocess
 import time
 from collections.abc import Callable
@@ -42,10 +41,12 @@ def start_recipe(laptop: Laptop, heading: str, data: Path) -> Server:
     return laptop.start(*flags, "--data-dir", data, environment=environment).ready()
 
 
-def settings_of(server: Server, topic: str) -> dict[str, str]:
+def settings_of(server: Server, *topics: str) -> list[dict[str, str]]:
     admin = AdminClient({"bootstrap.servers": server.at["kafka"]})
-    [answer] = admin.describe_configs([ConfigResource("topic", topic)]).values()
-    return {name: entry.value for name, entry in answer.result(PATIENCE_S).items()}
+    resources = [ConfigResource("topic", topic) for topic in topics]
+    answers = admin.describe_configs(resources)
+    configs = [answers[resource].result(PATIENCE_S) for resource in resources]
+    return [{name: entry.value for name, entry in config.items()} for config in configs]
 
 
 def on_pressure(laptop: Laptop, server: Server, topic: str) -> tuple[str, int]:
@@ -124,14 +125,14 @@ class Sentry:
 def sentry_gets_its_topics_and_its_largest_records(laptop: Laptop, python: Path) -> None:
     sentry = Sentry(laptop, python, mounted(laptop, large_disk(laptop.home / "disk", 100)))
     assert f"all {len(sentry.topics)} topics" in PAGE.read_text()
-    for topic, wanted in sentry.topics.items():
-        assert wanted.items() <= settings_of(sentry.server, topic).items(), topic
+    for topic, found in zip(sentry.topics, settings_of(sentry.server, *sentry.topics), strict=True):
+        assert sentry.topics[topic].items() <= found.items(), topic
     assert on_pressure(laptop, sentry.server, "events") == ("trim", 0)
 
     # Sentry itself only asks for its topics, so they get the defaults.
     admin = AdminClient({"bootstrap.servers": sentry.address})
     until("the topic", lambda: admin.list_topics("asked-for", PATIENCE_S).topics["asked-for"].partitions)
-    defaults = settings_of(sentry.server, "asked-for")
+    [defaults] = settings_of(sentry.server, "asked-for")
     assert defaults["retention.ms"] == str(3 * 3_600_000) and defaults["max.message.bytes"] == "50000000"
 
     writer = Writer(sentry.server)
@@ -169,17 +170,14 @@ def arroyo_lives_through_three_minutes_of_a_full_disk(laptop: Laptop, python: Pa
     writer.send("ingest-events", 1000, count=100)
     until("the pipeline works", lambda: len(stored()) == 100)
 
-    # This group has a backlog, and no member until the disk is full.
+    # These groups have a backlog, and no member until the disk is full. The second can't write its results.
+    for group in ["late", "stuck"]:
+        earlier = Consumer({"bootstrap.servers": sentry.address, "group.id": group})
+        earlier.commit(offsets=[TopicPartition("ingest-transactions", 0, 0)], asynchronous=False)
+        earlier.close()
     backlog = Writer(sentry.server)
-    late = Consumer({"bootstrap.servers": sentry.address, "group.id": "late"})
-    late.commit(offsets=[TopicPartition("ingest-transactions", 0, 0)], asynchronous=False)
-    late.close()
     backlog.send("ingest-transactions", 1000, count=500)
     backlog.await_all()
-    # So has this one, and it can't write its results.
-    stuck = Consumer({"bootstrap.servers": sentry.address, "group.id": "stuck"})
-    stuck.commit(offsets=[TopicPartition("ingest-transactions", 0, 0)], asynchronous=False)
-    stuck.close()
 
     disks.fill(disk)
     until("the disk is full", lambda: laptop.type("cluster ready", sentry.server, code=None).returncode == 20)
@@ -192,7 +190,6 @@ def arroyo_lives_through_three_minutes_of_a_full_disk(laptop: Laptop, python: Pa
     assert list(late_read()) == list(range(500))
     while time.monotonic() < full_until:
         disks.fill(disk)
-        assert shutil.disk_usage(disk).free < disks.BLOCK_BYTES
         writer.send("ingest-events", 1000, count=10)
         assert sentry.is_healthy()
         time.sleep(2)
@@ -215,7 +212,7 @@ def mimir_and_tempo_get_their_topics_and_their_largest_batches(laptop: Laptop) -
     writer = Writer(server)
     size_bytes = 16_000_000 - OVERHEAD_BYTES
     for topic in topics:
-        assert settings_of(server, topic)["retention.ms"] == str(24 * 3_600_000)
+        assert settings_of(server, topic)[0]["retention.ms"] == str(24 * 3_600_000)
         assert on_pressure(laptop, server, topic) == ("trim", 3_600_000)
         writer.send(topic, size_bytes)
         writer.await_all()

@@ -37,7 +37,7 @@ def the_limits_leave_room_for_a_database(laptop: Laptop) -> None:
     server = laptop.serve(disk / "data", "--config", "limits.toml")
     assert 17 << 30 < server.at["room_bytes"] <= 18 << 30, server.at
     write_with_kafka(server.at["kafka"], "events", b"first")
-    assert bundled.settings_of(server, "events")["retention.ms"] == str(24 * 3_600_000)
+    assert bundled.settings_of(server, "events")[0]["retention.ms"] == str(24 * 3_600_000)
     assert bundled.on_pressure(laptop, server, "events") == ("trim", 0)
 
     disks.fill(disk, leave_bytes=(2 << 30) + (100 << 20))
