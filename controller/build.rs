@@ -13,7 +13,7 @@ fn main() {
         println!("cargo:rustc-link-search=native={}", dir.display());
     }
     for library in ["snappy", "lz4", "bz2", "z"] {
-        // Without `-bundle` they would come before RocksDB, and GNU ld looks only at later libraries. Rust uses it on arm64.
-        println!("cargo:rustc-link-lib=static:-bundle={library}");
+        // They come before RocksDB. GNU ld, which Rust uses on arm64, would take only the parts that are already needed.
+        println!("cargo:rustc-link-lib=static:-bundle,+whole-archive={library}");
     }
 }
