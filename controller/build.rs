@@ -13,6 +13,7 @@ fn main() {
         println!("cargo:rustc-link-search=native={}", dir.display());
     }
     for library in ["snappy", "lz4", "bz2", "z"] {
-        println!("cargo:rustc-link-lib=static={library}");
+        // They come before RocksDB. GNU ld, which Rust uses on arm64, would take only the parts that are already needed.
+        println!("cargo:rustc-link-lib=static:-bundle,+whole-archive={library}");
     }
 }

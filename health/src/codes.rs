@@ -75,9 +75,9 @@ codes! {
         follows [VolumeStalled]
         alert Alert::None;
     MemoryLow "MEMORY_LOW" Degraded
-        cause "A storage node has little memory left. The finding names the limit that binds: the machine, or a control group."
-        effect "The node halves its buffers, and the page cache forgets old records. Producers and consumers may become slower."
-        remedy "Raise the limit, or stop other programs on the machine. The node recovers automatically."
+        cause "A storage node has little memory left. The finding names the limit that binds: the machine, a control group, or its part for producers."
+        effect "The page cache forgets old records. Producers and consumers may become slower. If the part for producers is full, new producers of crowded partitions wait."
+        remedy "Raise the limit, or stop other programs on the machine. For producers, raise the setting `memory`, or let programs reuse their producers. The node recovers automatically."
         next "plimsoll doctor"
         follows [MemoryCritical]
         alert ticket(300, Per::Node, Source::Subject);
@@ -88,9 +88,9 @@ codes! {
         next "plimsoll doctor"
         alert page(60, Per::Node, Source::Subject);
     OpenFiles "OPEN_FILES" Critical
-        cause "A server has nearly all files and connections open that its process may open, or one of its ports has used up its share of them."
+        cause "A server has nearly all files and connections open that its process may open, or one of its ports turns clients away: it has used up its share of the files, or reached a limit on connections."
         effect "When none is left, it accepts no connections, and a storage node can't begin new segments or replicas."
-        remedy "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`) and start the server again. Find out which clients open so many connections."
+        remedy "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`), or the setting that the finding names, and start the server again. Find out which clients open so many connections."
         next "plimsoll doctor"
         alert page(60, Per::Server, Source::Subject);
     CertificateExpires "CERTIFICATE_EXPIRES" Note
@@ -184,13 +184,13 @@ codes! {
     TopicFull "TOPIC_FULL" Critical
         cause "A topic keeps its unread records (`--at-limit keep-unread`), and they fill its size limit. The finding names the group that is furthest behind."
         effect "Its producers are refused with TOPIC_FULL, and retry until their time-out. No record is lost."
-        remedy "Start the consumers of that group, or add some, or raise the size limit. If nobody needs the group, delete it (`plimsoll group delete`). The topic takes records again automatically."
+        remedy "Start the consumers of that group, or add some, or raise the size limit. If the group no longer needs the topic, take it out of `--wait-for-groups`, or delete its offsets (`plimsoll group delete --topic`). The topic takes records again automatically."
         next "plimsoll topic describe TOPIC"
         alert page(30, Per::Topic, Source::AllNodes);
     TopicNearLimit "TOPIC_NEAR_LIMIT" Note
         cause "A topic keeps its unread records (`--at-limit keep-unread`), and they take half of its size limit. The finding names the group that is furthest behind."
         effect "None yet. When they fill the limit, the topic refuses its producers."
-        remedy "Start the consumers of that group, or add some, or raise the size limit. If nobody needs the group, delete it (`plimsoll group delete`)."
+        remedy "Start the consumers of that group, or add some, or raise the size limit. If the group no longer needs the topic, take it out of `--wait-for-groups`, or delete its offsets (`plimsoll group delete --topic`)."
         next "plimsoll topic describe TOPIC"
         alert ticket(60, Per::Topic, Source::AllNodes);
     DiskInodes "DISK_INODES" Critical
@@ -253,7 +253,7 @@ codes! {
         next "plimsoll disk"
         alert Alert::As(Code::DiskNearFull);
     PartitionNoLeader "PARTITION_NO_LEADER" Critical
-        cause "No live node has a replica of a partition that is known to be complete."
+        cause "No live node has a replica of a partition that is known to be complete. Or its leader can't open its files."
         effect "Producers can't write to it, and consumers can't read new records."
         remedy "Bring back the nodes that hold its replicas. If they will not come back, `plimsoll partition elect PARTITION --dry-run` shows what another leader may lose."
         next "plimsoll topic describe TOPIC"
@@ -348,7 +348,7 @@ codes! {
         next "plimsoll log dump DIRECTORY --records"
         alert ticket(60, Per::Volume, Source::Subject);
     ReplicaDamaged "REPLICA_DAMAGED" Degraded
-        cause "A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment."
+        cause "A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment. Or its node can't open its files."
         effect "The partition has one complete copy less. If no other replica can lead, consumers wait for these records."
         remedy "Do what the finding says: start the nodes with the other replicas and mount their disks, or make room on the disk. The replica is then filled automatically. If a disk damages records repeatedly, replace it."
         next "plimsoll disk --spu SPU"
@@ -366,9 +366,9 @@ codes! {
         next "plimsoll group describe GROUP"
         alert ticket(30, Per::Group, Source::AllNodes);
     UnreadRecordsAtRisk "UNREAD_RECORDS_AT_RISK" Note
-        cause "The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up. A group without a commit counts from the time at which it joined."
-        effect "None yet, unless the group has no commit. The finding says when the first unread records will be deleted."
-        remedy "Start its consumers, or add some, or raise the limits of the topic. If they read but never commit, let them commit. If nobody needs the group, delete it (`plimsoll group delete`)."
+        cause "The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up."
+        effect "None yet. The finding says when the first unread records will be deleted."
+        remedy "Start its consumers, or add some, or raise the limits of the topic. If nobody needs the group, delete it (`plimsoll group delete`)."
         next "plimsoll group describe GROUP"
         follows [UnreadRecordsDeleted]
         alert ticket(60, Per::Group, Source::AllNodes);
@@ -478,6 +478,12 @@ codes! {
         remedy "Set the clock of that machine, and keep it synchronised (`timedatectl set-ntp true`). No restart is needed."
         next "plimsoll cluster health"
         alert ticket(600, Per::Server, Source::Subject);
+    ClientTooOld "CLIENT_TOO_OLD" Note
+        cause "Within the last 10 minutes, a Kafka client has used a version of a request that Apache Kafka 4 has dropped, too. The finding names its client id and its address."
+        effect "The node closes the connection. That client can't work, and sees only an error such as EOF."
+        remedy "Set the client's Kafka version to 2.1.0 or later (Telegraf: kafka_version, Sarama: Config.Version, kafka-python: api_version). If it has no such setting, upgrade or replace its library."
+        next "plimsoll cluster health"
+        alert Alert::None;
     NotEnforced "PERMISSIONS_NOT_ENFORCED" Note
         cause "The cluster is in the audit mode: servers note the requests that no permission allows, and serve them."
         effect "Everyone who can connect may do everything."

@@ -87,6 +87,18 @@ impl Client {
         if self.login.is_bare() { Ok((wire::bare::header(), frame)) } else { wire::parse(frame) }
     }
 
+    /// Makes health name this client if it is too old. A client that has yet to log in appears only in the log.
+    pub(crate) fn note_if_too_old(&self, broker: &Broker, broken: &Broken) {
+        if let Broken::TooOld { client, api, version } = broken
+            && self.permit.caller != Caller::Nobody
+        {
+            let address = &self.address;
+            broker.node.note_old_client(format!(
+                "client {client:?} at {address} sends {api:?} of version {version}"
+            ));
+        }
+    }
+
     /// Returns the permission that a request needs. For a client that may do everything, this is nothing.
     ///
     /// # Errors
@@ -259,7 +271,7 @@ impl Client {
                 // Without a header there is no code, and clients take an empty answer for a yes. They take a refusal for
                 // final, but connect again after a lost connection.
                 if is_bare || matches!(why, Wrong::TooOften | Wrong::Token(TokenError::NoKeys)) {
-                    return Answer { response: None, share: None };
+                    return Answer { response: None };
                 }
                 let told =
                     if matches!(why, Wrong::Token(_) | Wrong::OtherUser) { why } else { Wrong::Password };

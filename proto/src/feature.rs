@@ -120,7 +120,11 @@ macro_rules! features {
 }
 
 // Each row has the form: Name = 16, "words for messages";
-features! {}
+features! {
+    LargeBatches = 16, "a batch of more than 16 MiB";
+    NamedGroups = 16, "naming the groups of a topic";
+    CreationDefaults = 16, "a default for the creation of topics by Kafka clients";
+}
 
 impl fmt::Display for Feature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

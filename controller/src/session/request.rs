@@ -115,6 +115,9 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
         {
             return Err(answer::invalid("the list of damaged replicas or nonces of a volume is too long"));
         }
+        if volume.unopened.len() > v1::VolumeFacts::UNOPENED_MAX {
+            return Err(answer::invalid("the list of unopened replicas of a volume is too long"));
+        }
         if volume.open_transactions.len() > v1::VolumeFacts::OPEN_TRANSACTIONS_MAX
             || volume.open_transactions.iter().any(|open| open.topic_id.len() != 16)
         {
@@ -177,6 +180,12 @@ pub(super) fn process(process: Option<&v1::ProcessFacts>) -> Option<v1::ProcessF
             .iter()
             .take(v1::ProcessFacts::UNREACHABLE_MAX)
             .copied()
+            .collect(),
+        old_clients: process
+            .old_clients
+            .iter()
+            .take(v1::ProcessFacts::OLD_CLIENTS_MAX)
+            .map(|text| reason(text))
             .collect(),
         queues: process.queues.iter().take(v1::ProcessFacts::QUEUES_MAX).cloned().collect(),
         ..process.clone()

@@ -51,10 +51,19 @@ pub(super) async fn create(
         if !internal {
             new.inherit(&view.state, request.mirror.is_some());
             super::remote::allow(shared, &new.config).await?;
+            kafka_settings::check_groups(&new.kafka, &new.config, view.state.feature_level())?;
+            // The request may have waited for the first node, which awaits a recovery.
+            super::recovery::allow_change(shared, name.as_str())?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));
         }
+        super::settings::allow_batches(
+            shared,
+            &view.state,
+            new.config.batch_bytes_max,
+            request.mirror.is_some(),
+        )?;
         let late = shared.host.clock.now() >= deadline;
         match plan(shared, &view, new.config, &request.nodes, internal, late) {
             Ok(Some((mut config, partitions))) => {

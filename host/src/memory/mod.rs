@@ -13,6 +13,7 @@
 mod groups;
 mod judge;
 mod limits;
+mod parts;
 
 use std::sync::{Arc, Mutex};
 
@@ -20,6 +21,8 @@ use plimsoll_proto::locks::IgnorePoison as _;
 
 pub use judge::{Assessment, Judge, MemoryLevel};
 pub use limits::{GroupTexts, Limit, LimitOf, Stalls, Texts, limits};
+pub(crate) use parts::STEP_BYTES;
+pub use parts::{Arrival, MemoryPart, MemoryParts, SMALL_BYTES, SMALL_CONTENT_BYTES, Share};
 
 use crate::OpenFiles;
 
@@ -83,6 +86,7 @@ impl Memory {
             Files::Kernel { mounts } => Texts {
                 meminfo: read("/proc/meminfo"),
                 pressure: read("/proc/pressure/memory"),
+                zfs_cache: read("/proc/spl/kstat/zfs/arcstats"),
                 // Somebody may move the process to another group while it runs.
                 groups: groups::of(&read("/proc/self/cgroup"), mounts).into_iter().map(group).collect(),
             },

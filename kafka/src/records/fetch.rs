@@ -59,7 +59,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
         deadline: broker.host.clock.now() + wait,
         takes_empty_batch: version >= super::cleaned::EMPTY_BATCH,
     };
-    let (read, share) = reading::read(broker, wanted.iter().filter_map(|one| one.job.ok()), bounds).await;
+    let read = reading::read(broker, wanted.iter().filter_map(|one| one.job.ok()), bounds).await;
     count_traffic(broker, &wanted, &read);
     let mut read = read.into_iter().map(|result| result.map_err(|detail| code(&detail, me)));
     let mut results = wanted.iter().filter_map(|one| match one.job {
@@ -75,7 +75,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
     if version >= LEADERS {
         name_leaders(broker, &mut response);
     }
-    Answer { response: Some(response.into()), share }
+    response.into()
 }
 
 /// Counts the records that go into the answer. The reads count nothing, because they may be repeated or discarded.
@@ -239,7 +239,6 @@ mod tests {
     use plimsoll_proto::v1::{SpuInfo, SpuState};
 
     use super::*;
-    use crate::records::reading::nothing;
 
     #[test]
     fn a_client_reads_in_its_rack_if_a_copy_there_is_in_sync() {
@@ -264,7 +263,8 @@ mod tests {
 
     #[test]
     fn the_nearer_node_comes_without_records() {
-        let topics = vec![(TopicRef::default(), vec![(0, Ok(nothing())), (1, Ok(nothing()))])];
+        let topics =
+            vec![(TopicRef::default(), vec![(0, Ok(Fetched::default())), (1, Ok(Fetched::default()))])];
         let mut answer = response(topics, false, 11);
         send_elsewhere(&mut answer, vec![None, Some(SpuId(2))]);
         let named: Vec<i32> =

@@ -6,18 +6,23 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use super::apis::{APIS, Api, served};
+use super::apis::{APIS, Api, outdated, served};
 use super::pieces::Pieces;
 use super::{Broken, bare, read};
 
-/// Largest request, in bytes.
-pub(crate) const BYTES_MAX: u32 = 32 << 20;
 /// Largest request without records, in bytes. A list in it takes up to a hundred times its size in memory.
 const PLAIN_BYTES_MAX: usize = 2 << 20;
 /// Room for the answer to a Produce or Fetch of a few partitions, so that its buffer need not grow.
 const USUAL_ANSWER_BYTES: usize = 512;
+/// A message shows this much of a client id.
+const SHOWN_ID_CHARS_MAX: usize = 64;
 /// Code of a version that the listener does not speak.
 const UNSUPPORTED_VERSION: i16 = 35;
+
+/// Size of the largest request that a node keeps whole, if its largest batch has this size.
+pub(crate) fn bytes_max(batch_bytes_max: usize) -> usize {
+    (batch_bytes_max + 2 * PLAIN_BYTES_MAX).max(32 << 20)
+}
 
 /// The header of a request.
 #[derive(Clone, Debug)]
@@ -35,6 +40,12 @@ pub(crate) fn parse(frame: Bytes) -> Result<(Call, Bytes), Broken> {
     let (Ok(key), Ok(version)) = (start.try_get_i16(), start.try_get_i16()) else {
         return Err(Broken::Malformed("no header".to_owned()));
     };
+    if let Some(api) = outdated(key, version) {
+        // Later headers only add fields at the end.
+        let header: RequestHeader = read(&mut frame.clone(), 1)?;
+        let client = header.client_id.unwrap_or_default().chars().take(SHOWN_ID_CHARS_MAX).collect();
+        return Err(Broken::TooOld { client, api, version });
+    }
     let api = served(key, version).ok_or(Broken::NotOffered { api: key, version })?;
     let has_records = matches!(api.key, ApiKey::Produce);
     if frame.len() > PLAIN_BYTES_MAX && !has_records {

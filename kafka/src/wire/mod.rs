@@ -17,7 +17,7 @@ pub(crate) use apis::APIS;
 #[cfg(test)]
 pub(crate) use apis::Api;
 pub(crate) use decode::read;
-pub(crate) use frame::{BYTES_MAX, Call, encode, parse, refuse_version, versions};
+pub(crate) use frame::{Call, bytes_max, encode, parse, refuse_version, versions};
 pub(crate) use produce_request::{PRODUCE_IDS, Produce, Records, produce};
 pub(crate) use topic_ref::TopicRef;
 
@@ -32,6 +32,19 @@ pub(crate) enum Broken {
     NotOffered {
         /// Key of the request.
         api: i16,
+        /// Its version.
+        version: i16,
+    },
+    /// The client uses a version that Apache Kafka 4 has dropped, too.
+    #[error(
+        "client {client:?} is too old: it sends {api:?} of version {version}; set its Kafka version to 2.1.0 or later \
+         (such as kafka_version or api_version), or upgrade its library"
+    )]
+    TooOld {
+        /// Start of its client id.
+        client: String,
+        /// Kind of the request.
+        api: kafka_protocol::messages::ApiKey,
         /// Its version.
         version: i16,
     },

@@ -4652,6 +4652,23 @@ pub struct VolumeFacts {
     /// Absent unless replicas wait for records from the back-up.
     #[prost(message, optional, tag = "209")]
     pub refill: ::core::option::Option<VolumeRefill>,
+    /// Replicas here whose files the node can't open or create; at most 16.
+    #[prost(message, repeated, tag = "240")]
+    pub unopened: ::prost::alloc::vec::Vec<UnopenedReplica>,
+    /// Size of the journal of a controller that shares the process and the data directory with this node; 0 without one.
+    #[prost(uint64, tag = "241")]
+    pub controller_bytes: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnopenedReplica {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The last error, for people.
+    #[prost(string, tag = "3")]
+    pub why: ::prost::alloc::string::String,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5121,6 +5138,12 @@ pub struct ProcessFacts {
     /// True if a port takes no more connections, or refused one lately, because the process may open too few files.
     #[prost(bool, tag = "180")]
     pub refuses_connections: bool,
+    /// The setting whose limit has lately made a port refuse a connection; empty if none has.
+    #[prost(string, tag = "225")]
+    pub refusing_setting: ::prost::alloc::string::String,
+    /// True if a storage node has lately refused a new producer, because others have taken the memory for producers.
+    #[prost(bool, tag = "226")]
+    pub refuses_producers: bool,
     /// The queues of a storage node that have lately dropped records, or whose dead letters wait; at most 32. Their counts are
     /// only those of these drops.
     #[prost(message, repeated, tag = "105")]
@@ -5146,6 +5169,15 @@ pub struct ProcessFacts {
     /// At most 16.
     #[prost(message, repeated, tag = "11")]
     pub login_faults: ::prost::alloc::vec::Vec<LoginFault>,
+    /// Size of the largest batch for which a storage node has the memory.
+    #[prost(uint32, tag = "210")]
+    pub batch_bytes_max: u32,
+    /// For people: the Kafka clients that a storage node has lately turned away, because they are too old; at most 8.
+    #[prost(string, repeated, tag = "255")]
+    pub old_clients: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if a storage node has the setting `await_recovery`.
+    #[prost(bool, tag = "240")]
+    pub awaits_recovery: bool,
 }
 /// Something that a server needs to check logins, and that is missing or old.
 #[allow(clippy::all)]
@@ -5488,7 +5520,7 @@ impl LoginFaultKind {
 pub enum MemoryLevel {
     Unspecified = 0,
     Ok = 1,
-    /// The node uses less memory, but serves all requests.
+    /// The node uses less page cache, but serves all requests.
     Pressure = 2,
     /// The node refuses new records.
     Critical = 3,

@@ -3,7 +3,8 @@
 use prost::Message as _;
 
 use super::kafka::KafkaSetting;
-use super::{ALL, Kind, group, letters};
+use super::table::KEEPS_UNREAD;
+use super::{ALL, FOR_CREATION, KAFKA_PARTITIONS, Kind, TopicSetting, group, letters};
 use crate::invalid::Invalid;
 use crate::topic::{ConfigError, REPLICAS_MAX, with_defaults};
 use crate::v1::{
@@ -20,6 +21,12 @@ pub enum SettingsError {
     /// No such setting exists, or it can't have a default.
     #[error("{0:.100} can't be set here")]
     Unknown(String),
+    /// `--at-limit keep-unread` was asked for.
+    #[error(
+        "keeping unread records can't be a default: a topic without a group, such as a changelog, would refuse its \
+         producers for ever; set it for each topic"
+    )]
+    KeepsUnread,
     /// The value does not fit its setting.
     #[error("the value of {0} is not valid; give {1}")]
     Value(&'static str, String),
@@ -41,6 +48,11 @@ impl ClusterSettings {
     /// The defaults for new topics.
     pub fn defaults(&self) -> TopicDefaults {
         self.topic_defaults.clone().unwrap_or_default()
+    }
+
+    /// The default for one setting.
+    pub fn default_of(&self, setting: &TopicSetting) -> Option<u64> {
+        self.topic_defaults.as_ref()?.get(setting)
     }
 
     /// Returns the settings after these changes.
@@ -110,13 +122,16 @@ fn checked(
 }
 
 fn change_default(defaults: &mut TopicDefaults, change: &TopicDefaultChange) -> Result<(), SettingsError> {
-    let setting = ALL.iter().find(|setting| setting.field == change.field && setting.has_cluster_default());
+    let mut known = ALL.iter().copied().chain(FOR_CREATION);
+    let setting = known.find(|setting| setting.field == change.field && setting.has_cluster_default());
     let setting = setting.ok_or_else(|| SettingsError::Unknown(change.field.clone()))?;
     let fits = |value: u64| match setting.kind {
         Kind::Choice(choices) => choices.iter().any(|choice| choice.value == value),
+        _ if setting == KAFKA_PARTITIONS && value == 0 => false,
         _ => value <= setting.largest(),
     };
     match change.value {
+        Some(1) if setting == KEEPS_UNREAD => return Err(SettingsError::KeepsUnread),
         Some(value) if fits(value) => defaults.values.insert(change.field.clone(), value),
         Some(_) => return Err(SettingsError::Value(setting.field, "one that a topic can have".to_owned())),
         None => defaults.values.remove(&change.field),
@@ -171,7 +186,10 @@ mod tests {
     fn a_wrong_change_names_its_cause() {
         for (changes, cause) in [
             (default("cleanup_policy", Some(1)), "can't be set"),
+            (default("keeps_unread", Some(1)), "changelog"),
             (default("flush", Some(77)), "not valid"),
+            (default("kafka_partitions", Some(0)), "not valid"),
+            (default("kafka_partitions", Some(10_001)), "not valid"),
             (default("min_in_sync", Some(17)), "min_in_sync"),
             (default("segment_bytes", Some(64 << 10)), "must not exceed segment_bytes"),
             (group_default(group::LETTER_TOPIC, Some("letters")), "can't be set"),

@@ -18,13 +18,14 @@ pub mod group;
 pub mod kafka;
 pub mod letters;
 pub mod minimum;
+pub mod named_groups;
 pub mod table;
 
 use std::ops::RangeInclusive;
 
 pub use builder::TopicSettings;
 pub use cluster::SettingsError;
-pub use defaults::new_config;
+pub use defaults::{AUTO_CREATE, FOR_CREATION, KAFKA_PARTITIONS, new_config};
 pub use table::ALL;
 
 use self::kafka::{KafkaSetting, Values};
@@ -240,7 +241,10 @@ mod tests {
     fn every_field_that_a_user_can_change_has_a_row() {
         for (message, others) in [
             ("TopicConfig", &["partitions", "replicas", "offsets_area_bytes", "kept_empty"][..]),
-            ("AlterTopicRequest", &["name", "expected", "kafka_settings", "deletes_evicted"]),
+            (
+                "AlterTopicRequest",
+                &["name", "expected", "kafka_settings", "deletes_evicted", "wait_for_groups"],
+            ),
         ] {
             let mut fields = fields_of(message);
             fields.retain(|field| ALL.iter().all(|setting| setting.field != field));

@@ -107,7 +107,7 @@ settings! {
         .kafka("max.message.bytes", "1048576", Values::Int(0, INT_MAX))
         .kafka_default("message.max.bytes")
         .default(BATCH_BYTES_DEFAULT as u64)
-        .range(*topic::BATCH_BYTES.start() as u64..=*topic::BATCH_BYTES.end() as u64, "1KiB to 16MiB");
+        .range(*topic::BATCH_BYTES.start() as u64..=*topic::BATCH_BYTES.end() as u64, "1KiB to 64MiB");
 
     SEGMENT_AGE = segment_ms, segment_age(Duration), Kind::Time(Zero::NodeChooses),
         "Age at which a segment is closed at the latest. Less than 1 minute counts as 1 minute. Retention does not depend on it",
@@ -281,10 +281,14 @@ const AT_LIMIT: &[Choice] = &[
 const COMPRESSIONS: &[Choice] = &[
     choice("producer", TopicCompression::Producer as u64, "Keep batches as their producers send them"),
     choice("uncompressed", TopicCompression::Uncompressed as u64, "No compression"),
-    choice("gzip", TopicCompression::Gzip as u64, "Small, but slow"),
-    choice("snappy", TopicCompression::Snappy as u64, "Fast"),
-    choice("lz4", TopicCompression::Lz4 as u64, "Fast"),
-    choice("zstd", TopicCompression::Zstd as u64, "Small and quite fast"),
+    choice("gzip", TopicCompression::Gzip as u64, "Small, but slow. All common clients read it"),
+    choice("snappy", TopicCompression::Snappy as u64, "Fast. Some consumers need a further package"),
+    choice("lz4", TopicCompression::Lz4 as u64, "Fast. Some consumers need a further package"),
+    choice(
+        "zstd",
+        TopicCompression::Zstd as u64,
+        "Small and quite fast. Some consumers need a further package",
+    ),
 ];
 
 const PROTECTION: &[Choice] = &[

@@ -75,6 +75,14 @@ pub(super) struct Member {
     told_sequence: u64,
 }
 
+impl Member {
+    /// The id of each of its topics, and the number of partitions.
+    fn topic_sizes(&self, image: &MetadataImage) -> Vec<(Bytes, usize)> {
+        let topics = self.topics.iter().filter_map(|name| image.topic_by_name(stored_name(name)));
+        topics.map(|topic| (topic.topic_id.clone(), topic.partitions.len())).collect()
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Holder {
     member: String,
@@ -89,6 +97,7 @@ struct Holder {
 pub(super) struct Group {
     pub(super) epoch: u64,
     pub(super) members: BTreeMap<String, Member>,
+    session_max: Duration,
     holders: BTreeMap<PartitionId, Holder>,
     target: Assignment,
     assignor: Assignor,
@@ -115,6 +124,7 @@ impl Group {
     ) -> Vec<Answer> {
         let mut answers = Vec::new();
         let id = beat.member_id.clone();
+        let holders = self.holders.len();
         match self.members.get_mut(&id) {
             Some(member) if beat.sequence < member.sequence => {
                 return vec![(ticket, Err(Refused::Superseded))];
@@ -165,6 +175,12 @@ impl Group {
             answers.push((ticket, Ok(told)));
         } else if let Some(member) = self.members.get_mut(&id) {
             member.waiting = Some((ticket, now + beat.wait_max));
+            self.session_max = self.session_max.max(member.session);
+            let told = member.told.clone();
+            let has_no_news = self.holders.len() == holders && told == Some(self.assigned(&id));
+            if has_no_news && !beat.wait_max.is_zero() && self.has_target_for(&id, image) {
+                return answers;
+            }
         }
         answers.extend(self.answers(now, image));
         answers
@@ -199,6 +215,7 @@ impl Group {
         client.clone_into(&mut member.client);
         (member.instance_id, member.topics, member.session) = (instance_id, topics, session);
         member.heard_at = member.heard_at.max(now);
+        self.session_max = self.session_max.max(session);
         has_changed
     }
 
@@ -270,6 +287,7 @@ impl Group {
 
     pub(super) fn remove(&mut self, id: &str) {
         self.members.remove(id);
+        self.session_max = self.members.values().map(|member| member.session).max().unwrap_or_default();
         self.holders.retain(|_, holder| holder.member != id);
     }
 
@@ -342,14 +360,16 @@ impl Group {
         self.retarget(image);
     }
 
+    /// True if the target was computed from the present topics of this member. A heartbeat then need not look at the others.
+    pub(super) fn has_target_for(&self, id: &str, image: &MetadataImage) -> bool {
+        let sizes = self.members.get(id).map(|member| member.topic_sizes(image));
+        self.wait_until.is_none() && self.wanted.get(id) == sizes.as_ref()
+    }
+
     fn retarget(&mut self, image: &MetadataImage) {
-        // This runs with every request, so it does not look at single partitions unless something has changed.
-        let sizes = |member: &Member| -> Vec<(Bytes, usize)> {
-            let topics = member.topics.iter().filter_map(|name| image.topic_by_name(stored_name(name)));
-            topics.map(|topic| (topic.topic_id.clone(), topic.partitions.len())).collect()
-        };
+        // This runs with every visit, so it does not look at single partitions unless something has changed.
         let wanted: BTreeMap<_, _> =
-            self.members.iter().map(|(id, member)| (id.clone(), sizes(member))).collect();
+            self.members.iter().map(|(id, member)| (id.clone(), member.topic_sizes(image))).collect();
         if wanted == self.wanted {
             return;
         }
@@ -435,9 +455,9 @@ impl Group {
         waits.chain(sessions).chain(self.wait_until).min()
     }
 
-    /// The longest session timeout of its members.
+    /// No member has a longer session timeout.
     pub(super) fn session_max(&self) -> Duration {
-        self.members.values().map(|member| member.session).max().unwrap_or_default()
+        self.session_max
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_host::Permit;
+use plimsoll_host::net::framed::grpc;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId, TopicId};
 use plimsoll_proto::quota::Direction;
@@ -55,6 +56,7 @@ impl v1::queue_server::Queue for QueueService {
         &self,
         request: Request<v1::TakeRecordsRequest>,
     ) -> Result<Response<v1::TakeRecordsResponse>, Status> {
+        let origin = request.extensions().get().cloned();
         let (node, permit, asked) = (&self.0.node, Permit::of(&request)?, request.into_inner());
         named(&permit, Operation::Group, &asked.group)?;
         let mut wanted = Vec::from_iter(partitions(&asked.partitions)?);
@@ -74,7 +76,15 @@ impl v1::queue_server::Queue for QueueService {
         if let Some(allowance) = allowance {
             allowance.charge(partitions.iter().map(|locked| locked.batches.len()).sum());
         }
-        Ok(Response::new(v1::TakeRecordsResponse { partitions, lock_ms: turn.lock_ms() }))
+        let answer =
+            futures::stream::iter([Ok(v1::TakeRecordsResponse { partitions, lock_ms: turn.lock_ms() })]);
+        Ok(grpc::respond(
+            Default::default(),
+            origin,
+            &node.host().tasks,
+            node.memory().answers.clone(),
+            Box::pin(answer),
+        ))
     }
 
     async fn settle_records(

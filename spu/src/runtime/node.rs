@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use plimsoll_host::Host;
 use plimsoll_host::log_budget::LogBudget;
+use plimsoll_host::memory::MemoryParts;
 use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_storage::fs::{DiskError, SharedDisk};
+use plimsoll_storage::log::PRODUCER_MEMORY_BYTES;
 use plimsoll_storage::space::MarkSettings;
 use plimsoll_storage::volume::{OpenError, VolumeSettings};
 use tokio::sync::{mpsc, oneshot};
@@ -53,10 +55,16 @@ pub struct VolumeTuning {
     pub dirty_bytes_max: u64,
     /// Number of logs that keep their file open, for all volumes together. Default 256.
     pub open_logs_max: usize,
+    /// Size of the journal of a controller in the same process and data directory. It does not count as other files. Default 0.
+    pub controller_bytes: u64,
     /// Time and speed of scrubs.
     pub scrub: ScrubSettings,
     /// A thread may stay awake between small batches that come quickly. Default true.
     pub busy_poll: bool,
+    /// Memory of the whole node in bytes, which is divided into [`MemoryParts`]. Default 1 GiB.
+    pub memory_bytes: u64,
+    /// A lower limit for the bytes of requests in flight. Default none.
+    pub in_flight_bytes_max: Option<u64>,
 }
 
 impl VolumeTuning {
@@ -75,9 +83,12 @@ impl Default for VolumeTuning {
             reserve_bytes: None,
             retention_interval: Duration::from_secs(5 * 60),
             dirty_bytes_max: 64 << 20,
+            controller_bytes: 0,
             open_logs_max: 256,
             scrub: ScrubSettings::default(),
             busy_poll: false,
+            memory_bytes: 1 << 30,
+            in_flight_bytes_max: None,
         }
     }
 }
@@ -132,7 +143,9 @@ impl Node {
         if settings.disks.is_empty() && settings.missing.is_empty() {
             return Err(NodeError::NoVolume);
         }
-        let shared = Arc::new(Shared::new(settings.spu_id, settings.cluster_id, settings.missing));
+        let parts = MemoryParts::of(settings.tuning.memory_bytes, settings.tuning.in_flight_bytes_max);
+        let producers_max = parts.producers.size() / PRODUCER_MEMORY_BYTES;
+        let shared = Arc::new(Shared::new(settings.spu_id, settings.cluster_id, settings.missing, parts));
         let (control, requests) = mpsc::channel(CONTROL_QUEUE);
         let log_budget = LogBudget::new();
         memory::watch(&host, &shared, &log_budget);
@@ -148,6 +161,7 @@ impl Node {
                     marks: settings.tuning.marks,
                     dirty_bytes_max: settings.tuning.dirty_bytes_max,
                     open_logs_max: settings.tuning.open_logs_max,
+                    producers_max,
                     reserve_bytes: settings.tuning.reserve_bytes,
                     retention_interval: settings.tuning.retention_interval,
                     ..VolumeSettings::new(settings.cluster_id, settings.spu_id, VolumeId(host.random.id16()))
@@ -156,6 +170,7 @@ impl Node {
                 disk: disk.clone(),
                 scrub: settings.tuning.scrub,
                 busy_poll: settings.tuning.busy_poll,
+                controller_bytes: settings.tuning.controller_bytes,
                 control: control.clone(),
                 log_budget: log_budget.clone(),
             };

@@ -11,9 +11,10 @@ use plimsoll_spu::{Spu, SpuSettings, StartError};
 
 use super::http::{Endpoint, MONITORING};
 use super::keys::object_store;
-use super::keys::{Key, KeyArgs, Keys, Kind, key, tls};
+use super::keys::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, Key, KeyArgs, Keys, Kind, key, tls};
 use super::secured::{named, secured};
 use super::signals::Signals;
+use super::standalone::with_kept_keys;
 use super::{KILLED_WAIT_MAX, LogArgs};
 use crate::exit::{Code, Failure, Outcome};
 
@@ -177,17 +178,19 @@ const KEYS: &[Key] = &[
         "100ms; at most 9s",
         "Longest time that a stopping node takes to hand over its leaderships",
     ),
+    key("memory", Kind::Size, "64MiB", "Memory that the node divides into fixed parts; a lower limit of its control group wins")
+        .absent("the limit of its control group; without one 1GiB, or half of a smaller machine"),
     key(
         "produce_in_flight_bytes_max",
         Kind::Size,
         "1MiB; at most 2GiB",
-        "Most bytes of produce requests in flight on the node; more is refused with MEMORY_PRESSURE",
-    ),
+        "Lowers the bytes of requests in flight on the node; further requests wait",
+    ).absent("its part of the memory"),
     key(
         "stream_in_flight_bytes_max",
         Kind::Size,
-        "1MiB; at most produce_in_flight_bytes_max",
-        "Most bytes of produce requests in flight on one stream; at the limit the node stops reading from it",
+        "1MiB; at most 2GiB",
+        "Most bytes of produce requests in flight on one stream, and at most 1/32 of the memory; at the limit the node stops reading from it",
     ),
     key(
         "fetch_bytes_max",
@@ -201,6 +204,8 @@ const KEYS: &[Key] = &[
         "50ms; at most 30s",
         "Pause after which a consumer without new records gets an empty message",
     ),
+    CONNECTIONS_MAX,
+    CONNECTIONS_PER_ADDRESS_MAX,
     key("kafka_listen", Kind::Address, "", "Address on which the node listens for Kafka clients")
         .absent("none"),
     key("kafka_advertise", Kind::Address, "", "Address at which Kafka clients reach the node")
@@ -208,7 +213,7 @@ const KEYS: &[Key] = &[
     KAFKA_LISTENERS,
     key(
         "auto_create_topics",
-        Kind::Switch,
+        Kind::Boolean,
         "",
         "Creates a topic when a Kafka client asks for one that does not exist",
     ),
@@ -255,17 +260,17 @@ impl From<StartError> for Failure {
 pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
     args.log.init()?;
     let mut signals = Signals::install()?;
-    let settings: SpuSettings = args.keys.settings()?;
+    let settings: SpuSettings = with_kept_keys(args.keys)?.settings()?;
     settings.validate()?;
-    let memory = settings.doubt_about_memory(&limits(&host.memory.read()));
-    settings.doubt().into_iter().chain(memory).for_each(|doubt| tracing::warn!("{doubt}"));
-    let host = &secured(
+    settings.doubt().into_iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    let host = &mut secured(
         host,
         settings.tls(),
         settings.tls_crl.as_deref(),
         named(&settings.tls_server_names)?,
         &listens(&settings),
     )?;
+    host.network.limit_connections(settings.connection_limits());
     let endpoint = Endpoint::open(host, settings.http_listen.as_deref(), settings.monitoring).await?;
     let process = Process { signals: &mut signals, endpoint: &endpoint, listen_flag: "--listen" };
     serve(settings, host, process, async |_| {}).await
@@ -297,6 +302,9 @@ pub(super) async fn serve(
     mut prepare: impl AsyncFnMut(&SpuSettings),
 ) -> Outcome {
     let Process { signals, endpoint, listen_flag } = process;
+    let limits = limits(&host.memory.read());
+    settings.doubt_about_memory(&limits).into_iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    let _trimming = super::heap::keep_trimming(host, settings.memory_within(&limits).0);
     endpoint.spu(None);
     // Growing pauses: a disk that comes and goes must not keep the other disks from serving.
     let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(300), &host.random);

@@ -153,14 +153,23 @@ impl ControlHandle<'_> {
             memory_limit: limit.map(|limit| limit.of.name().to_owned()).unwrap_or_default(),
             memory_limit_bytes: limit.map_or(0, |limit| limit.bytes),
             memory_available_bytes: limit.map_or(0, |limit| limit.available),
+            batch_bytes_max: plimsoll_proto::numbers::saturate(shared.parts.batch_bytes_max),
             open_files: files.open,
             open_files_max: files.most.unwrap_or(0),
             refuses_connections: files.refuses_connections,
+            refusing_setting: files.refusing_setting.unwrap_or_default().to_owned(),
+            refuses_producers: self
+                .node
+                .workers()
+                .values()
+                .any(|worker| worker.view.borrow().refuses_producers),
             queues: shared.meter.queues.troubled(self.node.clock().now()),
             unreachable_leaders: shared.unreached.leaders(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate: self.node.host().network.tls().and_then(|tls| tls.end(self.node.clock().wall_ms())),
             login_faults: self.node.gate().login_faults(),
+            old_clients: shared.old_clients.recent(self.node.clock().now()),
+            awaits_recovery: self.node.remote().tier().is_some_and(|tier| tier.store.awaits_recovery()),
         }
     }
 

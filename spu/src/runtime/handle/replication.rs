@@ -16,14 +16,15 @@ use crate::runtime::convert::partition_of;
 use crate::runtime::messages::work::{Announced, FollowerPosition, ReplicateWork, Work};
 use crate::runtime::refusal;
 use crate::runtime::request::Following;
+use crate::runtime::shared::memory::SHRUNK_BYTES;
 
 /// Longest wait for data that a follower may ask for.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Bytes of batches that are read for one answer, even if the follower asks for more. But each volume with
 /// new records reads at least one batch, however large it is.
 const BYTES_MAX: usize = 16 << 20;
-/// Largest number of batch bytes in one answer. Followers accept messages of 64 MiB, and the largest batch
-/// has 16 MiB.
+/// Largest number of batch bytes in one answer. Only a single batch may be larger. Followers of version 0.3 accept
+/// messages of 64 MiB.
 const ANSWER_BYTES_MAX: usize = 48 << 20;
 /// Largest number of positions in one fetch. A fetch with more is refused.
 pub const POSITIONS_MAX: usize = 10_000;
@@ -86,6 +87,11 @@ impl<'a> ReplicationHandle<'a> {
         }
         response.partitions.extend(round.end());
         leave_out(&mut response.partitions, request.fetch_id);
+        for answer in &mut response.partitions {
+            if let Some(replica_batches::Result::Batches(batches)) = &mut answer.result {
+                *batches = self.node.memory().replication.hold(std::mem::take(batches));
+            }
+        }
         response
     }
 
@@ -131,7 +137,8 @@ impl<'a> ReplicationHandle<'a> {
         }
         let mut is_ready = !answers.is_empty();
         let volumes = by_volume.len().max(1);
-        let bytes_max = saturate::<usize>(request.bytes_max).min(BYTES_MAX) / volumes;
+        let most = if self.node.memory().replication.has_room() { BYTES_MAX } else { SHRUNK_BYTES };
+        let bytes_max = saturate::<usize>(request.bytes_max).min(most) / volumes;
         let (watcher, has_kept) = (round.watcher(), round.has_kept());
         let asked = by_volume.into_iter().filter_map(|(volume, positions)| {
             let worker = self.node.workers().get(&volume)?;
@@ -304,7 +311,7 @@ fn leave_out(partitions: &mut [v1::ReplicaBatches], fetch_id: u64) {
     filled.rotate_left(usize::try_from(first % count).unwrap_or(0));
     let mut left = ANSWER_BYTES_MAX;
     for one in filled {
-        match left.checked_sub(size(one)) {
+        match left.checked_sub(size(one).min(ANSWER_BYTES_MAX)) {
             Some(rest) => left = rest,
             None => one.result = Some(replica_batches::Result::Batches(bytes::Bytes::new())),
         }

@@ -51,10 +51,8 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
     // The node may not know yet that it leads.
     let led = async { while !matches!(produce(&cluster, 1).await, ProduceResult::Ack(_)) {} };
     cluster.host.clock.timeout(LIMIT, led).await.expect("it leads");
-    assert_eq!(handle.memory_weight(), 1);
     level_is(900, "1").await;
     assert!(matches!(produce(&cluster, 1).await, ProduceResult::Ack(_)));
-    assert_eq!(handle.memory_weight(), 2);
 
     level_is(990, "2").await;
     // Its heartbeats name the limit that binds.
@@ -67,6 +65,7 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
         memory_limit: "/kept/small".to_owned(),
         memory_limit_bytes: 1000 << 20,
         memory_available_bytes: 10 << 20,
+        batch_bytes_max: 64 << 20,
         feature_level_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Default::default()

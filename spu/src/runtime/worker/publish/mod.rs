@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_host::memory::Share;
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::numbers::{millis, saturate};
@@ -46,6 +47,8 @@ pub(crate) struct Publisher {
     counted_at: Option<Duration>,
     /// Time at which the ends of the logs were last added up.
     summed_at: Option<Duration>,
+    /// Shows in the node's memory what the producers of this volume take.
+    producer_memory: Option<Share>,
 }
 
 impl Publisher {
@@ -59,6 +62,7 @@ impl Publisher {
             survey: Arc::default(),
             reserve_bytes: facts.reserve_bytes,
             unwritten_bytes: 0,
+            refuses_producers: false,
             samples_rejected: 0,
             sampled_at: now,
         };
@@ -69,6 +73,7 @@ impl Publisher {
             reported_at: None,
             counted_at: None,
             summed_at: None,
+            producer_memory: None,
         }
     }
 
@@ -130,10 +135,13 @@ impl Publisher {
             survey,
             reserve_bytes: facts.reserve_bytes,
             unwritten_bytes: logs.volume.unwritten_bytes(),
+            refuses_producers: logs.volume.refuses_producers(),
             samples_rejected: facts.samples_rejected,
             sampled_at,
         };
         self.view.send_replace(Arc::new(view));
+        drop(self.producer_memory.take());
+        self.producer_memory = Some(logs.context.shared.parts.producers.count(logs.volume.producer_bytes()));
     }
 
     /// Returns the reports, and fills in the facts that need a look at every replica. Those that are not due stay as they were.
@@ -180,6 +188,11 @@ fn wire_facts(
     let mut shown = refusal::wire_facts(&logs.context.place, facts, now);
     shown.replicas = saturate::<u32>(logs.replicas.len());
     shown.filesystem = logs.volume.filesystem();
+    shown.controller_bytes = logs.controller_bytes;
+    for (partition, why) in logs.unopened.iter().take(v1::VolumeFacts::UNOPENED_MAX) {
+        let topic_id = partition.topic_id.to_bytes();
+        shown.unopened.push(v1::UnopenedReplica { topic_id, partition: partition.index, why: why.clone() });
+    }
     (shown.set_aside, shown.records_set_aside) = records_set_aside(logs);
     if let Some(room) = fullest_offsets(logs) {
         (shown.offsets_bytes, shown.offsets_limit_bytes) = (room.keys_bytes, room.keys_limit_bytes);
