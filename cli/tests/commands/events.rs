@@ -12,6 +12,7 @@ use plimsoll_proto::v1::{self, admin_client::AdminClient};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::process::browser::eventually;
 use crate::process::cluster::Cluster;
 use crate::process::{Running, block_on, terminate};
 
@@ -60,6 +61,12 @@ fn lines_until(reader: &mut BufReader<impl Read>, words: &str) -> Vec<String> {
 #[test]
 fn a_list_of_events_that_is_cut_says_how_to_get_the_rest() {
     let mut cluster = Cluster::start("events-cut");
+    // The topic for offsets follows the first topic.
+    must(&cluster, "topic create first");
+    eventually(|| {
+        let (created, _) = listed(&cluster, "--kind topic_created");
+        topics(&created).contains(&"__offsets").then_some(()).ok_or(created.to_string())
+    });
     for topic in ["a", "b", "c"] {
         must(&cluster, &format!("topic create {topic}"));
     }

@@ -118,7 +118,12 @@ fn a_topic_that_no_group_reads_deletes_nothing_for_its_size() {
     ));
     shop.write("t --partition 0", 1700);
     let (code, said) = shop.offer("t --partition 1 --on-full fail", 1700);
-    assert!(code == 20 && said.contains("no group has committed"), "{code} {said}");
+    assert!(code == 20, "{code} {said}");
+    // The coordinators answer when the topic for offsets exists.
+    eventually(|| {
+        let (code, said) = shop.offer("t --partition 1 --on-full fail", 1);
+        (code == 20 && said.contains("no group has committed")).then_some(()).ok_or(said)
+    });
     assert_eq!(shop.figures("t", "log_start"), [0, 0]);
     assert!(shop.figures("t", "bytes").iter().sum::<u64>() < 2 * MIB + MIB / 4);
     block_on(async {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_host::config::ByteSize;
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::numbers::{millis, saturate};
 use plimsoll_proto::v1;
@@ -56,7 +55,7 @@ pub(super) fn time_in_words(time: Duration) -> String {
 fn missing_in_words(state: &ClusterState, missing: &BTreeMap<NodeVolume, u64>) -> String {
     let part = |(&(spu, id), bytes): (&NodeVolume, &u64)| {
         let path = state.spus().volume(spu, id).map_or("", |volume| volume.path.as_str());
-        format!("{} on spu {spu} {path}", ByteSize::at_least(*bytes))
+        format!("{}MiB on spu {spu} {path}", bytes.div_ceil(1 << 20))
     };
     let parts: Vec<_> = missing.iter().take(NAMED_MAX).map(part).collect();
     parts.join(", ") + if missing.len() > NAMED_MAX { ", and the rest on further volumes" } else { "" }

@@ -59,7 +59,7 @@ fn a_drain_that_does_not_fit_moves_what_fits_and_tells_the_rest() {
         cause: v1::MoveCause::Drain.into(),
         replicas: 1,
         missing_bytes: 150,
-        missing_where: "150B on spu 2 /d2".to_owned(),
+        missing_where: "1MiB on spu 2 /d2".to_owned(),
         replicas_without_node: 0,
     };
     assert_eq!(world.review_after(0).outlook.summary.unwrap().shortfalls, std::slice::from_ref(&missing));

@@ -127,7 +127,7 @@ fn a_withheld_rebuild_needs_exactly_the_room_that_it_names() {
     world.settle();
     let shortfall = world.review_after(0).outlook.summary.unwrap().shortfalls.remove(0);
     assert_eq!(shortfall.missing_bytes, 95);
-    assert_eq!(shortfall.missing_where, "45B on spu 1 /d1, 50B on spu 3 /d3");
+    assert_eq!(shortfall.missing_where, "1MiB on spu 1 /d1, 1MiB on spu 3 /d3");
 
     world.disk(1).foreign -= 44;
     world.disk(3).foreign -= 49;
