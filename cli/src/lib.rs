@@ -208,7 +208,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
     match command {
         Command::Controller(command) => controllers::run(command, host).await,
         Command::Spu(command) => spu::run(command, host).await,
-        Command::Standalone(args) => server::run_standalone(args, host).await,
+        Command::Standalone(args) => Box::pin(server::run_standalone(args, host)).await,
         Command::Cluster(command) => cluster::run(command, host).await,
         Command::Topic(command) => topic::run(*command, host).await,
         Command::Group(command) => group::run(command, host).await,

@@ -851,7 +851,7 @@ pub struct DiskDetail {
     pub capacity_bytes: u64,
     #[prost(uint64, tag = "9")]
     pub free_inodes: u64,
-    /// Set if the volume refuses only this topic, which fills it. Other topics go on.
+    /// Set if the volume refuses only this topic, because of its growth. Other topics go on.
     #[prost(string, tag = "10")]
     pub topic: ::prost::alloc::string::String,
 }
@@ -940,7 +940,7 @@ pub struct ErrorDetail {
     /// With THROTTLED: the reason is TOPIC_FULL. Older clients would not retry after that reason.
     #[prost(bool, tag = "19")]
     pub is_topic_full: bool,
-    /// With TOPIC_FULL: the group that is furthest behind. Empty if no group reads the topic, or if that is not known.
+    /// With TOPIC_FULL: the group that is furthest behind. Empty if no group has committed there, or if that is not known.
     #[prost(string, tag = "20")]
     pub group: ::prost::alloc::string::String,
 }
@@ -1598,6 +1598,8 @@ pub enum CleaningWait {
     Transaction = 6,
     /// Expired tombstones wait for another replica.
     Replicas = 7,
+    /// A group has not read the records, and their topic has `keeps_unread`.
+    Unread = 8,
 }
 impl CleaningWait {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1614,6 +1616,7 @@ impl CleaningWait {
             Self::Repair => "CLEANING_WAIT_REPAIR",
             Self::Transaction => "CLEANING_WAIT_TRANSACTION",
             Self::Replicas => "CLEANING_WAIT_REPLICAS",
+            Self::Unread => "CLEANING_WAIT_UNREAD",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1627,6 +1630,7 @@ impl CleaningWait {
             "CLEANING_WAIT_REPAIR" => Some(Self::Repair),
             "CLEANING_WAIT_TRANSACTION" => Some(Self::Transaction),
             "CLEANING_WAIT_REPLICAS" => Some(Self::Replicas),
+            "CLEANING_WAIT_UNREAD" => Some(Self::Unread),
             _ => None,
         }
     }
@@ -1907,6 +1911,17 @@ pub struct DeleteGroupRequest {
 pub struct DeleteGroupResponse {}
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteOffsetsRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: ::prost::bytes::Bytes,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteOffsetsResponse {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupCommitsRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: ::prost::bytes::Bytes,
@@ -1929,34 +1944,15 @@ pub struct GroupCommit {
     #[prost(bool, tag = "5")]
     pub is_abandoned: bool,
 }
-/// A partition that was assigned to a member of a group, and in which the group has committed no offset.
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct UncommittedPartition {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub topic_id: ::prost::bytes::Bytes,
-    #[prost(uint32, tag = "3")]
-    pub partition: u32,
-    /// Cluster time of the first assignment.
-    #[prost(uint64, tag = "4")]
-    pub assigned_ms: u64,
-    /// True if the group has no members now.
-    #[prost(bool, tag = "5")]
-    pub is_abandoned: bool,
-}
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupCommitsResponse {
-    /// Both lists together have at most 3 MiB, and are at most 5 s old.
+    /// At most 3 MiB, and at most 5 s old.
     #[prost(message, repeated, tag = "1")]
     pub commits: ::prost::alloc::vec::Vec<GroupCommit>,
-    #[prost(message, repeated, tag = "2")]
-    pub uncommitted: ::prost::alloc::vec::Vec<UncommittedPartition>,
 }
 #[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupFloorsRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: ::prost::bytes::Bytes,
@@ -1966,9 +1962,28 @@ pub struct GroupFloorsRequest {
     /// Only these topics.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub topic_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// Further topics, for which silent groups count, too. A group that reads one of them has a floor in all its partitions.
+    /// Further topics, for which silent groups count, too.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub kept_topic_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// For each of those, the groups that it names, between commas. Then only they count, also without a commit.
+    #[prost(string, repeated, tag = "5")]
+    pub named_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The coordinator first moves each commit in such a range to its end.
+    #[prost(message, repeated, tag = "6")]
+    pub aborted: ::prost::alloc::vec::Vec<AbortedRange>,
+}
+/// Offsets of a partition that have only aborted records and markers.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortedRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint64, tag = "3")]
+    pub start: u64,
+    #[prost(uint64, tag = "4")]
+    pub end: u64,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2248,6 +2263,31 @@ pub mod group_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Group", "DeleteGroup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes the offsets of a group in a topic to which none of its members subscribes.
+        pub async fn delete_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteOffsetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/DeleteOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "DeleteOffsets"));
             self.inner.unary(req, path, codec).await
         }
         /// For storage nodes: the lowest offsets of active groups. A node short of space does not trim past them.
@@ -4532,6 +4572,12 @@ pub struct VolumeFacts {
     pub read_only_enter_bytes: u64,
     #[prost(uint64, tag = "26")]
     pub read_only_exit_bytes: u64,
+    /// 0 from older nodes.
+    #[prost(uint64, tag = "47")]
+    pub reclaim_exit_bytes: u64,
+    /// The end of a refusal in words, such as "takes records again with 2GiB more". Empty if the volume refuses nothing.
+    #[prost(string, tag = "48")]
+    pub recovery: ::prost::alloc::string::String,
     /// Remaining time of a drill, which makes the volume behave as if it were short of space; 0 without a drill.
     #[prost(uint64, tag = "27")]
     pub drill_ms: u64,
@@ -4615,7 +4661,7 @@ pub struct VolumeFacts {
     /// While the volume is short of room: the largest amounts that it can't free; at most 8.
     #[prost(message, repeated, tag = "190")]
     pub holds: ::prost::alloc::vec::Vec<HeldSpace>,
-    /// The topics that fill the volume and are refused here, while others go on; at most 16.
+    /// The topics that are refused here because of their growth, while others go on; at most 16.
     #[prost(message, repeated, tag = "191")]
     pub runaways: ::prost::alloc::vec::Vec<RunawayTopic>,
     /// The part of `offsets_bytes` that transactional ids take.
@@ -4630,10 +4676,7 @@ pub struct VolumeFacts {
     /// The topics that are expected to grow here, the fastest first; at most 32.
     #[prost(message, repeated, tag = "202")]
     pub growth: ::prost::alloc::vec::Vec<TopicGrowth>,
-    /// Absent unless the volume slows producers now.
-    #[prost(message, optional, tag = "203")]
-    pub slowing: ::core::option::Option<VolumeSlowing>,
-    /// The clients of the topics that are led here, and that this volume or that of a follower stops or slows; at most 16.
+    /// The clients of the topics that are led here, and that this volume or that of a follower refuses; at most 16.
     #[prost(message, repeated, tag = "204")]
     pub clients: ::prost::alloc::vec::Vec<TopicClients>,
     /// The groups that lose unread records here, will soon, or are more than 15 minutes behind, in this order; at most 32.
@@ -4747,9 +4790,6 @@ pub struct GroupAtRisk {
     /// Records that were deleted before the group read them: those that it will skip, and those that it has just skipped.
     #[prost(uint64, tag = "6")]
     pub lost_records: u64,
-    /// True if the group has committed no offset in these partitions. It then counts from the time at which it joined.
-    #[prost(bool, tag = "7")]
-    pub is_uncommitted: bool,
 }
 /// The future of a volume, from the limits of its topics and the rhythm of their writes.
 #[allow(clippy::all)]
@@ -4768,7 +4808,7 @@ pub struct VolumeForecast {
     pub throttle_in_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "5")]
     pub read_only_in_ms: ::core::option::Option<u64>,
-    /// Time until the volume refuses the topics that fill it; absent if it will be read-only before.
+    /// Time until the volume refuses the next topic because of its growth; absent if no topic grows.
     #[prost(uint64, optional, tag = "6")]
     pub stop_in_ms: ::core::option::Option<u64>,
 }
@@ -4780,9 +4820,12 @@ pub struct RunawayTopic {
     /// Size of its replicas on the volume.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// True in the first seconds after the stop. The leaders of the topic may not have named its clients yet.
+    /// True in the first seconds of the refusal. The leaders of the topic may not have named its clients yet.
     #[prost(bool, tag = "3")]
     pub is_new: bool,
+    /// For people: its growth, the room that is left, and the room with which it takes records again. Empty from version 0.3.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// The expected growth of a topic on one volume.
 #[allow(clippy::all)]
@@ -4793,22 +4836,6 @@ pub struct TopicGrowth {
     /// Bytes that its replicas gain in the next hour, within their limits.
     #[prost(uint64, tag = "2")]
     pub bytes_in_hour: u64,
-}
-/// The budget of a volume whose room would be used up within minutes.
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct VolumeSlowing {
-    /// The topics that wait for the budget; at most 16. All others go on without delay.
-    #[prost(bytes = "bytes", repeated, tag = "1")]
-    pub topic_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    #[prost(uint64, tag = "2")]
-    pub bytes_per_s: u64,
-    /// The rate at which the volume took records before.
-    #[prost(uint64, tag = "3")]
-    pub before_bytes_per_s: u64,
-    /// The slowing ends after this time at the latest.
-    #[prost(uint64, tag = "4")]
-    pub left_ms: u64,
 }
 /// The clients that write most to a topic.
 #[allow(clippy::all)]
@@ -5101,7 +5128,7 @@ pub struct TopicSizes {
 }
 /// The size that each partition of a topic may keep at the moment.
 #[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicShare {
     #[prost(bytes = "bytes", tag = "1")]
     pub topic_id: ::prost::bytes::Bytes,
@@ -5110,12 +5137,15 @@ pub struct TopicShare {
     pub limit_bytes: u64,
     #[prost(uint64, tag = "3")]
     pub share_bytes: u64,
-    /// For a topic with `keeps_unread`: the unread records of all partitions. A partition keeps these even beyond its share.
+    /// For a topic with `keeps_unread`: the unread records of all partitions.
     #[prost(uint64, tag = "4")]
     pub unread_bytes: u64,
     /// The partition that has the most of them.
     #[prost(uint32, tag = "5")]
     pub most_unread_partition: u32,
+    /// The partitions that keep more than the share because of unread records, each with that size.
+    #[prost(btree_map = "uint32, uint64", tag = "6")]
+    pub larger_shares: ::prost::alloc::collections::BTreeMap<u32, u64>,
 }
 /// Memory and files that a server may still use. Each figure is 0 or empty if the server does not know it.
 #[allow(clippy::all)]
@@ -5412,7 +5442,7 @@ pub enum TopicHolder {
     /// The node has no answer from the coordinators of the groups.
     Unknown = 0,
     Group = 1,
-    /// No group reads the topic.
+    /// No group has committed an offset in the partition.
     NoGroup = 2,
 }
 impl TopicHolder {
@@ -5938,7 +5968,7 @@ pub struct StalledMove {
 }
 /// Replicas that should leave a node, and that no other volume can take.
 #[allow(clippy::all)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Shortfall {
     #[prost(uint32, tag = "1")]
     pub spu_id: u32,
@@ -5947,12 +5977,15 @@ pub struct Shortfall {
     pub cause: i32,
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
-    /// The size of those that lack room.
+    /// The room that other volumes lack for them, in all.
     #[prost(uint64, tag = "4")]
     pub missing_bytes: u64,
     /// The number of those that lack a node: each node that could take them has a replica of their partition already.
     #[prost(uint32, tag = "5")]
     pub replicas_without_node: u32,
+    /// The parts of `missing_bytes` in words, such as "10GiB on spu 1 /data, 2GiB on spu 2 /data".
+    #[prost(string, tag = "47")]
+    pub missing_where: ::prost::alloc::string::String,
 }
 /// Pauses or resumes the moves that the controllers begin by themselves. Running moves end as usual.
 #[allow(clippy::all)]
@@ -6115,6 +6148,9 @@ pub struct AlterTopicRequest {
     pub compression: ::core::option::Option<i32>,
     #[prost(bool, optional, tag = "184")]
     pub is_protected: ::core::option::Option<bool>,
+    /// The only groups that hold records in a topic with `keeps_unread`, between commas. Empty for all groups.
+    #[prost(string, optional, tag = "185")]
+    pub wait_for_groups: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6223,7 +6259,7 @@ pub struct DrainVolumeResponse {
     /// Replicas on the volume, with those that a move still fills.
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
-    /// Replicas on the drained volumes of this node that no other volume can take now, and their size. 0 with `cancel`.
+    /// Replicas on the drained volumes of this node that no other volume can take now, and the room that is missing for them. 0 with `cancel`.
     #[prost(uint32, tag = "4")]
     pub unplaced_replicas: u32,
     #[prost(uint64, tag = "5")]
@@ -6653,7 +6689,7 @@ pub struct ClusterEvent {
     /// feature_level_raised, object_store_state, backup_state, mirror_state, topic_promoted,
     /// topic_state, moves_state, replica_relocated, volume_drain, volume_removed, spu_memory,
     /// access_changed, quotas_changed, settings_changed, maintenance_changed, partition_released, records_deleted,
-    /// offsets_reset, offsets_deleted, group_deleted, transaction_aborted, volume_ordered, recovery_ordered,
+    /// offsets_reset, offsets_deleted, offsets_expired, group_deleted, transaction_aborted, volume_ordered, recovery_ordered,
     /// transfer_ordered, actions_dropped.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
@@ -9220,6 +9256,15 @@ pub struct PlanReclaimResponse {
     /// occupied space.
     #[prost(uint64, tag = "8")]
     pub used_bytes: u64,
+    /// As in `VolumeFacts`.
+    #[prost(string, tag = "47")]
+    pub recovery: ::prost::alloc::string::String,
+    /// Bytes that a read-only volume lacks to take records again.
+    #[prost(uint64, tag = "48")]
+    pub recovery_missing_bytes: u64,
+    /// The most that `Borrow` accepts, if that would let a read-only volume take records again. Otherwise 0.
+    #[prost(uint64, tag = "49")]
+    pub recovery_borrow_bytes: u64,
     /// The logs of compacted topics, those that would free most first; at most 1,000. Under pressure they are cleaned before
     /// any unexpired record is deleted. `bytes` does not include them.
     #[prost(message, repeated, tag = "170")]
@@ -9666,7 +9711,7 @@ pub mod volumes_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Volumes", "PlanRetention"));
             self.inner.unary(req, path, codec).await
         }
-        /// Compresses some of the newest records of a topic on a volume with zstd, and returns the sizes. Changes nothing.
+        /// Compresses some of the newest records of a topic on a volume with gzip, and returns the sizes. Changes nothing.
         pub async fn sample_compression(
             &mut self,
             request: impl tonic::IntoRequest<super::SampleCompressionRequest>,

@@ -204,7 +204,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: MEMORY_LOW, from: node }
         annotations:
           summary: "spu {{ $labels.spu }}: A storage node has little memory left"
-          remedy: "Raise the limit, or stop other programs on the machine. The node recovers automatically."
+          remedy: "Raise the limit, or stop other programs on the machine. For producers, raise the setting `memory`, or let programs reuse their producers. The node recovers automatically."
           next: |-
             plimsoll doctor
           runbook: "docs/runbooks.md#memory_low"
@@ -233,8 +233,8 @@ groups:
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: OPEN_FILES, from: server }
         annotations:
-          summary: "{{ $labels.instance }}: A server has nearly all files and connections open that its process may open, or one of its ports has used up its share of them"
-          remedy: "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`) and start the server again. Find out which clients open so many connections."
+          summary: "{{ $labels.instance }}: A server has nearly all files and connections open that its process may open, or one of its ports turns clients away: it has used up its share of the files, or reached a limit on connections"
+          remedy: "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`), or the setting that the finding names, and start the server again. Find out which clients open so many connections."
           next: |-
             plimsoll doctor
           runbook: "docs/runbooks.md#open_files"
@@ -399,7 +399,7 @@ groups:
         labels: { severity: page, kind: fault, code: DISK_FULL, from: controllers }
         annotations:
           summary: "{{ $labels.subject }}: A volume has less free space than its read-only mark, or a write failed with ENOSPC"
-          remedy: "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
+          remedy: "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The finding names the missing amount. With that much more, the volume recovers automatically within 2 s."
           next: |-
             plimsoll disk plan --spu {{ $labels.spu }}
           runbook: "docs/runbooks.md#disk_full"
@@ -413,8 +413,8 @@ groups:
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: TOPIC_FILLS_DISK, from: controllers }
         annotations:
-          summary: "{{ $labels.subject }}: A topic has caused most of the growth of a volume that is below its throttle mark, and its settings allow no deletion"
-          remedy: "Stop or slow its producers, and give the topic a limit or delete it. Or make room. The topic takes records again automatically."
+          summary: "{{ $labels.subject }}: A volume is below its throttle mark, and a topic has grown there by more than three times the room that is left"
+          remedy: "Free the room that the finding names, or give the topic a limit. The topic takes records again automatically."
           next: |-
             plimsoll cluster health
           runbook: "docs/runbooks.md#topic_fills_disk"
@@ -458,7 +458,7 @@ groups:
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: DISK_NEARFULL, from: node }
         annotations:
-          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume has passed its mark for reclaim or throttle, or will be full soon at the present rate"
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume has passed its mark for reclaim or throttle"
           remedy: "Make room before the volume reaches its read-only mark."
           next: |-
             plimsoll disk plan --spu {{ $labels.spu }}
