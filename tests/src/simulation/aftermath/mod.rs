@@ -267,8 +267,9 @@ impl Aftermath<'_> {
         let volumes = told.machines.nodes.iter().flat_map(|(node, handle)| {
             handle.volume_facts().into_iter().map(move |facts| {
                 let (level, free, mark) = (facts.level(), facts.free_bytes, facts.throttle_enter_bytes);
-                let stopped = facts.runaways.len();
-                format!("{node:?}: {level:?}, {free} free, throttle at {mark}, {stopped} topics stopped")
+                let refused = facts.runaways.iter().map(|topic| (topic.bytes, topic.reason.as_str()));
+                let refused: Vec<_> = refused.collect();
+                format!("{node:?}: {level:?}, {free} free, throttle at {mark}, refuses {refused:?}")
             })
         });
         format!("{}; {:?}; {plan:?}", told.machines.lacking(), volumes.collect::<Vec<_>>())

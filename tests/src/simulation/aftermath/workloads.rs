@@ -18,9 +18,9 @@ pub(super) const CAPPED_BYTES: u64 = LIMIT_BYTES + (256 << 10);
 pub(super) const RECORD_BYTES: u64 = 30 << 10;
 /// Records that a producer has in flight.
 const WINDOW: usize = 16;
-/// The same for the runaway topic. A follower that stops it still gets these, and the batches that their answers set free. All of
-/// that must fit into the last room of the smallest disk, which is about 500 KB (`docs/rfcs/0050-runaway-topics.md`).
-const RUNAWAY_WINDOW: usize = 6;
+/// The same for the runaway topic. A follower that refuses it still gets these. They must fit into a quarter of the last room of the
+/// smallest disk, which is about 125 KB (`docs/rfcs/0050-runaway-topics.md`).
+const RUNAWAY_WINDOW: usize = 2;
 const RUNAWAY_BATCH_BYTES: u32 = 40 << 10;
 /// A producer stops when a record has no acknowledgement after this time.
 const PATIENCE: Duration = Duration::from_secs(4);
