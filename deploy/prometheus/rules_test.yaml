@@ -337,7 +337,7 @@ tests:
           - exp_labels: { cluster: a, spu: "1", volume: /d, subject: spu 1 /d, severity: page, kind: fault, code: DISK_FULL, from: controllers }
             exp_annotations:
               summary: "spu 1 /d: A volume has less free space than its read-only mark, or a write failed with ENOSPC"
-              remedy: "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
+              remedy: "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The finding names the missing amount. With that much more, the volume recovers automatically within 2 s."
               next: "plimsoll disk plan --spu 1"
               runbook: "docs/runbooks.md#disk_full"
     promql_expr_test:

@@ -18,8 +18,8 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             Box::pin(slow_ramp(run))
         })
         .without(&[
-            (Bar::Detect, "leaders move at Throttle, before anything is refused"),
-            (Bar::Reroute, "leaders move at Throttle, before anything is refused"),
+            (Bar::Detect, "the ramp does not note when it crosses the mark"),
+            (Bar::Reroute, "the ramp does not note when it crosses the mark"),
             EVERY_PARTITION,
         ]),
         Scenario::new("fast-foreign-writer", "a foreign file grows by 500 MB a second", |run| {

@@ -125,7 +125,8 @@ fn a_topic_that_no_group_reads_deletes_nothing_for_its_size() {
         (code == 20 && said.contains("no group has committed")).then_some(()).ok_or(said)
     });
     assert_eq!(shop.figures("t", "log_start"), [0, 0]);
-    assert!(shop.figures("t", "bytes").iter().sum::<u64>() < 2 * MIB + MIB / 4);
+    // Until the coordinators have answered, the limit is higher by an eighth. Each partition may pass it by one batch.
+    assert!(shop.figures("t", "bytes").iter().sum::<u64>() < 2 * MIB + MIB / 4 + 2 * (16 << 10));
     block_on(async {
         let client = Client::builder().controllers([&shop.cluster.controller]).build().await.unwrap();
         let producer = client.producer("t").on_full(OnFull::Fail).build().await.unwrap();

@@ -114,6 +114,8 @@ pub(super) fn config(plain: &TopicConfig, seed: u64) -> TopicConfig {
         retention_topic_bytes: if limits_topic { PARTITION_BYTES * u64::from(PARTITIONS) } else { 0 },
         keeps_unread: true,
         compression: TopicCompression::Zstd.into(),
+        // Faults can set so many clocks that the cluster has no time. A leader then judges records by its own wrong clock.
+        timestamp_after_ms_max: 365 * 86_400_000,
         ..*plain
     }
 }

@@ -204,7 +204,7 @@ fn while_waiting(log: &Log) -> (u64, Duration) {
 }
 
 /// Durations of refusals whose requests were sent after the node had begun to refuse. Earlier requests may
-/// have been delayed by level Throttle, for up to a second.
+/// have waited for a reclaim, for up to a second.
 pub(in crate::scenario) fn of_requests_to_full_disks(log: &Log) -> impl Iterator<Item = Duration> {
     let mut first = std::collections::BTreeMap::new();
     let for_space = |refused: &&Refused| matches!(refused.reason, Reason::DiskFull | Reason::NotEnoughInSync);

@@ -178,7 +178,7 @@ const MARK: Family = gauge(
 const NEXT: Family = gauge(
     "plimsoll_volume_next_seconds",
     &["spu", "volume", "step"],
-    "Time until the cluster reclaims space, throttles producers, moves replicas or refuses writes, at the current rate; 0 if it already does.",
+    "Time until the cluster reclaims space, limits the growth of topics, moves replicas or refuses writes, at the current rate; 0 if it already does.",
 );
 
 /// Volumes with the number of their storage node.
