@@ -13,7 +13,7 @@ tests:
       - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_FULL", subject="spu 1 /d", spu="1", volume="/d"}', values: _x10 1x19 stale }
       - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECLAIM_BLOCKED", subject="spu 1 /d", spu="1", volume="/d"}', values: _x10 0x19 stale }
-      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="PARTITION_BELOW_MIN_IN_SYNC"}', values: _x10 0x19 1x1 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="PARTITION_BELOW_MIN_IN_SYNC"}', values: _x10 0x21 stale }
     promql_expr_test:
       - expr: &now count by (alertname) (ALERTS{alertstate="firing", kind!="watchdog"})
         eval_time: 20m
@@ -68,14 +68,14 @@ tests:
         exp_samples:
           - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
 
-  - name: an alert outlives a short recovery, and a short fault is none
+  - name: an alert outlives a short recovery, and a finding that waits for its delay is none
     interval: 1m
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_finding{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1", spu="1"}', values: 1x9 stale _x2 1x5 stale }
-      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECLAIM_BLOCKED", subject="spu 1 /d", spu="1", volume="/d"}', values: _x6 1x2 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECLAIM_BLOCKED", subject="spu 1 /d", spu="1", volume="/d"}', values: _x6 0x2 stale }
     promql_expr_test:
       - expr: *now
         eval_time: 12m
@@ -86,6 +86,26 @@ tests:
         exp_samples: []
       - expr: *ever
         eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
+
+  - name: a lost machine is one page, also if it comes and goes
+    interval: 1m
+    input_series:
+      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 2", spu="2"}', values: _x10 1 stale 1 stale 1x15 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="CONTROLLER_DOWN", controller="2"}', values: _x10 0x19 stale }
+      - { series: 'up{cluster="a", job="plimsoll", instance="c2"}', values: 1x9 0x19 1x60 }
+      - { series: 'up{cluster="a", job="plimsoll", instance="n2"}', values: 1x9 0x19 1x60 }
+    promql_expr_test:
+      - expr: *now
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
+      - expr: *ever
+        eval_time: 60m
         exp_samples:
           - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
 

@@ -112,7 +112,6 @@ fn rule(code: Code, alerting: Alerting) -> String {
           max by ({by}) ({found}) == 1
           or max by ({by}) ({found} and on ({by}) ALERTS{{alertname="{name}", alertstate="firing"}})
           or max by ({by}) (plimsoll:unconfirmed{{alertname="{name}"}})
-        for: {}
         keep_firing_for: {keep}
         labels: {{ {} }}
         annotations:
@@ -122,7 +121,6 @@ fn rule(code: Code, alerting: Alerting) -> String {
             {}
           runbook: "{}"
 "#,
-        delay(alerting),
         fixed_labels(code, alerting),
         page.remedy,
         next(code, alerting.per),
@@ -184,13 +182,13 @@ fn the_runbooks_are_generated_from_the_table() {
 }
 
 #[test]
-fn each_rule_waits_and_links_to_a_runbook() {
+fn each_rule_outlasts_a_break_and_links_to_a_runbook() {
     let read =
         |file: &str| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).expect(file);
     let runbooks = read("../docs/runbooks.md").to_lowercase();
     let rules = read("../deploy/prometheus/rules.yaml");
     for rule in rules.split("      - alert: ").skip(1) {
-        for key in ["\n        for: ", "\n        keep_firing_for: ", "\n          remedy: "] {
+        for key in ["\n        keep_firing_for: ", "\n          remedy: "] {
             assert!(rule.contains(key), "{key} is missing in {rule}");
         }
         let anchor =

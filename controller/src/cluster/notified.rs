@@ -18,7 +18,7 @@ const NOTES_MAX: usize = 1024;
 const ALERTS_MAX: usize = 4096;
 
 const HOUR_MS: u64 = 3_600_000;
-/// Notes of faults that are over are kept for this time, to count the notifications of each subject.
+/// Notes of faults that are over are kept for this time, so that the next leader can repeat their ends.
 const RESOLVED_KEPT_MS: u64 = HOUR_MS;
 /// A receiver that did not answer for this time is not told any more that a former fault is over.
 const UNRESOLVED_KEPT_MS: u64 = 24 * HOUR_MS;

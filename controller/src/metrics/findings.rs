@@ -10,7 +10,7 @@ use crate::session::Judged;
 const FINDING: Family = gauge(
     "plimsoll_finding",
     &["code", "severity", "subject", "spu", "volume", "controller", "group", "receiver"],
-    "Each finding of health, from the leading controller: 1 if it needs a person. 0 if its code has no alert, if its cause pages, or if it is not known to be over.",
+    "Each finding of health, from the leading controller: 1 if its alert fires. 0 if its code has no alert, or if the alert waits for its delay, for a maintenance window or because its cause pages.",
 );
 const JUDGING: Family =
     gauge("plimsoll_findings_judged", &[], "1 if this controller leads and has judged the cluster.");
@@ -54,13 +54,13 @@ fn samples<'a>(
     hides_names: bool,
 ) -> BTreeMap<(Code, String), (Labels<'a>, bool)> {
     let mut samples = BTreeMap::new();
-    for ((code, subject), needs_person) in findings {
+    for ((code, subject), fires) in findings {
         let (shown, labels) = match subject {
             Subject::Topic(_) if hides_names => ("a topic".to_owned(), Labels::default()),
             Subject::Group(_) if hides_names => ("a group".to_owned(), Labels::default()),
             _ => (subject.to_string(), labels(subject)),
         };
-        samples.entry((*code, shown)).or_insert((labels, false)).1 |= needs_person;
+        samples.entry((*code, shown)).or_insert((labels, false)).1 |= fires;
     }
     samples
 }
@@ -69,17 +69,12 @@ pub(super) fn write_findings(judged: Option<&Judged>, sheet: &mut Sheet<'_>) {
     let hides_names = sheet.hides_names();
     sheet.family(&FINDING, |rows| {
         let Some(judged) = judged else { return };
-        let alarms = judged.judgement.alarms();
-        let confirmed = alarms.iter().map(|(key, alarm)| (key, alarm.needs_person));
-        let unconfirmed = judged.unconfirmed.iter().map(|key| (key, false));
-        let samples = samples(confirmed.chain(unconfirmed), hides_names);
-        for ((code, subject), (Labels { spu, volume, controller, group, receiver }, needs_person)) in samples
-        {
+        let found = judged.judgement.alarms().keys().map(|key| (key, false));
+        let lasting = judged.lasting.iter().map(|(key, fires)| (key, *fires));
+        let samples = samples(found.chain(lasting), hides_names);
+        for ((code, subject), (Labels { spu, volume, controller, group, receiver }, fires)) in samples {
             let severity = code.page().severity.name();
-            rows.add(
-                &[code.name(), severity, &subject, &spu, volume, &controller, group, receiver],
-                needs_person,
-            );
+            rows.add(&[code.name(), severity, &subject, &spu, volume, &controller, group, receiver], fires);
         }
     });
     sheet.one(&JUDGING, judged.is_some());
@@ -96,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_without_its_name_still_needs_a_person() {
+    fn a_finding_without_its_name_still_fires() {
         let topic = |name: &str| Subject::Topic(name.to_owned());
         let findings = [
             (topic("a"), false),
@@ -104,10 +99,9 @@ mod tests {
             (topic("c"), false),
             (Subject::Group("g".to_owned()), true),
         ]
-        .map(|(subject, needs_person)| ((Code::PartitionNoLeader, subject), needs_person));
+        .map(|(subject, fires)| ((Code::PartitionNoLeader, subject), fires));
         let shown = |hides_names| -> Vec<String> {
-            let samples =
-                samples(findings.iter().map(|(key, needs_person)| (key, *needs_person)), hides_names);
+            let samples = samples(findings.iter().map(|(key, fires)| (key, *fires)), hides_names);
             samples
                 .iter()
                 .map(|((_, subject), (labels, value))| format!("{subject}|{}|{value}", labels.group))

@@ -1,4 +1,4 @@
-//! All alerts with their newest state, and the decision which of them may be sent.
+//! All alerts with their newest state, and what each receiver knows of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,8 +9,7 @@ use plimsoll_proto::v1::{self, AlertState};
 
 use super::line::{Batch, Delivery, END_REPEATED, Line};
 use super::settings::{NotifySettings, Receiver};
-use super::subject::{HOUR, Subject};
-use super::{FLAPPING, Severity, WATCHDOG, is_finding};
+use super::{Severity, WATCHDOG};
 
 /// Most alerts that are kept. Only critical ones may exceed it, and their number is limited by that of the
 /// nodes and volumes.
@@ -29,22 +28,11 @@ pub struct Now {
     pub date_ms: u64,
 }
 
-/// A reason not to send the begin of an alert.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hold {
-    /// A maintenance window is open.
-    Window,
-    /// The alert of its cause says enough, or its finding is not confirmed. Its delay begins anew after that.
-    Judgement,
-}
-
 /// Progress of one alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// Nobody has been told.
     Waiting {
-        /// Time from which it may be sent.
-        due: Duration,
         /// Present reason to wait.
         why: AlertState,
     },
@@ -76,18 +64,11 @@ pub(super) struct Tracked {
     pub(super) since: Duration,
 }
 
-impl Tracked {
-    fn firing(alert: v1::Alert, now: Now) -> Self {
-        Self { alert, phase: Phase::Firing, since: now.at }
-    }
-}
-
 /// All alerts, and one cursor for each receiver. The newest state of an alert replaces the former one.
 #[derive(Debug)]
 pub struct Board {
     settings: NotifySettings,
     alerts: BTreeMap<String, Tracked>,
-    subjects: BTreeMap<String, Subject>,
     lines: Vec<Line>,
     /// Alerts that did not fit when the state was last looked at.
     left_out: u64,
@@ -112,10 +93,8 @@ impl Board {
         notified: impl Iterator<Item = &'a v1::Notified>,
     ) -> Self {
         let lines = receivers.into_iter().map(|receiver| Line::new(receiver, random)).collect();
-        let mut board =
-            Self { settings, alerts: BTreeMap::new(), subjects: BTreeMap::new(), lines, left_out: 0 };
-        let mut counted = BTreeSet::new();
-        notified.for_each(|note| board.recall(now, note, &mut counted));
+        let mut board = Self { settings, alerts: BTreeMap::new(), lines, left_out: 0 };
+        notified.for_each(|note| board.recall(now, note));
         let watchdog = v1::Alert {
             id: WATCHDOG.to_owned(),
             code: WATCHDOG.to_owned(),
@@ -124,23 +103,14 @@ impl Board {
             reason: "fires always, to show that notifications arrive".to_owned(),
             ..v1::Alert::default()
         };
-        board.alerts.insert(WATCHDOG.to_owned(), Tracked::firing(watchdog, now));
+        board
+            .alerts
+            .insert(WATCHDOG.to_owned(), Tracked { alert: watchdog, phase: Phase::Firing, since: now.at });
         board
     }
 
-    fn recall<'a>(&mut self, now: Now, note: &'a v1::Notified, counted: &mut BTreeSet<(&'a str, bool)>) {
+    fn recall(&mut self, now: Now, note: &v1::Notified) {
         let Some(alert) = &note.alert else { return };
-        let age = |ms: u64| Duration::from_millis(now.date_ms.saturating_sub(ms));
-        let subject = self.subjects.entry(counted_as(alert)).or_default();
-        for (resolved, ms) in [(false, note.firing_ms), (true, note.resolved_ms)] {
-            // Several receivers got the same notification.
-            if ms > 0 && counted.insert((&alert.id, resolved)) {
-                subject.changed(now.at, age(ms));
-                if alert.code != FLAPPING {
-                    subject.count(now.at, age(ms));
-                }
-            }
-        }
         let phase = match note.resolved_ms {
             0 => Phase::Firing,
             ended_ms => Phase::Over { ended_ms, at: now.at },
@@ -155,38 +125,33 @@ impl Board {
         }
     }
 
-    /// Takes over the alerts of the applied state. `ended_ms` tells when a former one ended.
-    pub fn look(&mut self, now: Now, current: Vec<v1::Alert>, ended_ms: impl Fn(&v1::Alert) -> Option<u64>) {
-        let ids: BTreeSet<String> = current.iter().map(|alert| alert.id.clone()).collect();
+    /// Takes over the open alerts, each with its state. `ended_ms` tells when a former one ended.
+    pub fn look(
+        &mut self,
+        now: Now,
+        current: Vec<(v1::Alert, AlertState)>,
+        ended_ms: impl Fn(&v1::Alert) -> Option<u64>,
+    ) {
+        let ids: BTreeSet<&str> = current.iter().map(|(alert, _)| alert.id.as_str()).collect();
         self.end_missing(now, &ids, ended_ms);
         self.add(now, current);
-    }
-
-    /// Lets out what has waited long enough, and forgets what is over. `hold` tells why an alert must wait.
-    pub fn tick(&mut self, now: Now, hold: impl Fn(&v1::Alert) -> Option<Hold>) {
-        self.end_flapping(now);
-        self.open(now, hold);
         self.forget(now);
     }
 
     fn end_missing(
         &mut self,
         now: Now,
-        current: &BTreeSet<String>,
+        current: &BTreeSet<&str>,
         ended_ms: impl Fn(&v1::Alert) -> Option<u64>,
     ) {
-        let subjects = &mut self.subjects;
         self.alerts.retain(|id, tracked| {
             let over = matches!(tracked.phase, Phase::Over { .. });
-            if over || is_own(&tracked.alert) || current.contains(id) {
+            if over || id == WATCHDOG || current.contains(id.as_str()) {
                 return true;
             }
-            let subject = subjects.entry(counted_as(&tracked.alert)).or_default();
-            subject.changed(now.at, Duration::ZERO);
             // If nobody was told of the fault, nobody is told of its end.
             let told = tracked.phase == Phase::Firing;
             if told {
-                subject.count(now.at, Duration::ZERO);
                 let ended_ms = ended_ms(&tracked.alert).unwrap_or(now.date_ms);
                 (tracked.phase, tracked.since) = (Phase::Over { ended_ms, at: now.at }, now.at);
             }
@@ -194,15 +159,16 @@ impl Board {
         });
     }
 
-    fn add(&mut self, now: Now, current: Vec<v1::Alert>) {
+    fn add(&mut self, now: Now, current: Vec<(v1::Alert, AlertState)>) {
         self.left_out = 0;
-        for alert in current {
+        for (alert, state) in current {
             match self.alerts.get(&alert.id).map(|tracked| tracked.phase) {
-                Some(Phase::Waiting { .. } | Phase::Firing) => {
+                Some(Phase::Firing) => {
                     // The figures in the reason of a finding change.
                     self.alerts.entry(alert.id).and_modify(|tracked| tracked.alert.reason = alert.reason);
                     continue;
                 }
+                Some(Phase::Waiting { .. }) => {}
                 // The same fault counts again, for example because its node is back in service.
                 Some(Phase::Over { .. }) => {
                     self.lines.iter_mut().for_each(|line| line.begin_again(&alert.id))
@@ -214,57 +180,9 @@ impl Board {
                     continue;
                 }
             }
-            let age = Duration::from_millis(now.date_ms.saturating_sub(alert.since_ms));
-            let due = now.at.saturating_add(self.settings.delay(&alert.code).saturating_sub(age));
-            self.subjects.entry(counted_as(&alert)).or_default().changed(now.at, age);
-            let phase = Phase::Waiting { due, why: AlertState::Pending };
-            self.alerts.insert(alert.id.clone(), Tracked { alert, phase, since: due });
-        }
-    }
-
-    /// Lets alerts go out that have waited long enough.
-    fn open(&mut self, now: Now, hold: impl Fn(&v1::Alert) -> Option<Hold>) {
-        let mut flapping = Vec::new();
-        for tracked in self.alerts.values_mut() {
-            let Phase::Waiting { mut due, .. } = tracked.phase else { continue };
-            let hold = hold(&tracked.alert);
-            let subject = self.subjects.entry(counted_as(&tracked.alert)).or_default();
-            let why = if hold == Some(Hold::Judgement) {
-                due = now.at.saturating_add(self.settings.delay(&tracked.alert.code));
-                AlertState::Held
-            } else if hold == Some(Hold::Window) {
-                AlertState::Muted
-            } else if now.at < due {
-                AlertState::Pending
-            } else if subject.flaps || !subject.has_room(now.at) {
-                if !subject.flaps {
-                    flapping.push(flapping_of(&tracked.alert));
-                }
-                subject.flaps = true;
-                AlertState::Held
-            } else {
-                subject.count(now.at, Duration::ZERO);
-                (tracked.phase, tracked.since) = (Phase::Firing, now.at);
-                continue;
-            };
-            tracked.phase = Phase::Waiting { due, why };
-        }
-        for alert in flapping {
-            self.alerts.insert(alert.id.clone(), Tracked::firing(alert, now));
-        }
-    }
-
-    /// A subject no longer flaps when it has kept its state for an hour.
-    fn end_flapping(&mut self, now: Now) {
-        let flapping =
-            |tracked: &&mut Tracked| tracked.alert.code == FLAPPING && matches!(tracked.phase, Phase::Firing);
-        for tracked in self.alerts.values_mut().filter(flapping) {
-            let subject = self.subjects.entry(counted_as(&tracked.alert)).or_default();
-            subject.flaps = !subject.is_calm(now.at);
-            if !subject.flaps {
-                tracked.phase = Phase::Over { ended_ms: now.date_ms, at: now.at };
-                tracked.since = now.at;
-            }
+            let phase =
+                if state == AlertState::Firing { Phase::Firing } else { Phase::Waiting { why: state } };
+            self.alerts.insert(alert.id.clone(), Tracked { alert, phase, since: now.at });
         }
     }
 
@@ -280,12 +198,6 @@ impl Board {
             }
             kept
         });
-        self.subjects.retain(|_, subject| !subject.is_idle(now.at));
-    }
-
-    /// True if receivers are told that the fault with this id lasts.
-    pub fn is_firing(&self, id: &str) -> bool {
-        self.alerts.get(id).is_some_and(|tracked| tracked.phase == Phase::Firing)
     }
 
     /// True if more than `full` full batches are due for a receiver.
@@ -347,7 +259,7 @@ impl Board {
     pub fn listed(&self, now: Now) -> v1::ListAlertsResponse {
         let alert = |tracked: &Tracked| {
             let state = match tracked.phase {
-                Phase::Waiting { why, .. } => why,
+                Phase::Waiting { why } => why,
                 Phase::Firing => AlertState::Firing,
                 Phase::Over { .. } => AlertState::Resolved,
             };
@@ -369,30 +281,5 @@ impl Board {
             receivers: self.lines.iter().map(receiver).collect(),
             left_out: self.left_out,
         }
-    }
-}
-
-/// The name under which the notifications of an alert are counted. Findings have delays against flapping, and must not use up
-/// the notifications of the node or volume that they concern.
-fn counted_as(alert: &v1::Alert) -> String {
-    if is_finding(alert) { alert.id.clone() } else { alert.subject.clone() }
-}
-
-/// True for alerts that the board makes itself.
-fn is_own(alert: &v1::Alert) -> bool {
-    alert.code == FLAPPING || alert.code == WATCHDOG
-}
-
-/// The alert that stands for all further ones of the same subject.
-fn flapping_of(alert: &v1::Alert) -> v1::Alert {
-    v1::Alert {
-        id: format!("{FLAPPING}/{}", alert.id),
-        code: FLAPPING.to_owned(),
-        reason: format!(
-            "it failed and recovered too often; {} and further changes are not sent until it keeps its state for {} min",
-            alert.code,
-            HOUR.as_secs() / 60
-        ),
-        ..alert.clone()
     }
 }

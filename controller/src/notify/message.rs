@@ -9,7 +9,7 @@ use plimsoll_proto::v1;
 use serde_json::{Value, json};
 
 use super::line::{Batch, Item};
-use super::{FLAPPING, Severity, WATCHDOG};
+use super::{Severity, WATCHDOG};
 
 const TEST: &str = "TEST";
 /// A fault lasts until the controllers tell its end. Controllers that are dead or cut off must not resolve it.
@@ -59,7 +59,7 @@ fn message(cluster: &str, alert: &v1::Alert, state: &str, ends_ms: u64) -> Value
         "summary": format!("{} {}{why}", alert.subject, alert.code),
         "state": state,
     });
-    if ![FLAPPING, WATCHDOG, TEST].contains(&alert.code.as_str()) {
+    if ![WATCHDOG, TEST].contains(&alert.code.as_str()) {
         annotations["remedy"] = format!("plimsoll health explain {}", alert.code).into();
     }
     if alert.code != TEST {

@@ -4,37 +4,34 @@
 //! `session::notify` does its IO.
 //!
 //! ```text
-//! judgement --> OpenFindings --.
-//! applied state ---------------+--> Board (one entry for each alert, newest state wins)
-//!                                     |-- Line (cursor of receiver 1) --> Batch --> message::body --> POST
-//!                                     '-- Line (cursor of receiver 2) --> ...
+//! judgement ------.
+//! applied state --+--> OpenAlerts --> Board (one entry for each alert, newest state wins)
+//!                                       |-- Line (cursor of receiver 1) --> Batch --> message::body --> POST
+//!                                       '-- Line (cursor of receiver 2) --> ...
 //! ```
 //!
 //! There is no queue. A receiver that was away gets the present state of each alert, not its history.
 
 mod board;
-mod findings;
 mod line;
 mod message;
+mod open_alerts;
 mod settings;
-mod subject;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod tests_of_findings;
 
-pub use board::{Board, Deliveries, Hold, Now};
-pub use findings::{OpenFindings, is_finding};
+pub use board::{Board, Deliveries, Now};
 pub use line::{Batch, Delivery, Item};
 pub use message::{body, test_body};
+pub use open_alerts::{OpenAlerts, is_finding};
 use plimsoll_health::{Code, Urgency};
 pub(crate) use settings::EVALUATION;
 pub use settings::{NotifySettings, Receiver};
 
 /// Code of the alert that always fires. Its absence shows that notifications do not arrive.
 pub const WATCHDOG: &str = "WATCHDOG";
-/// Code of the alert that stands for a subject with too many notifications.
-pub const FLAPPING: &str = "FLAPPING";
 
 /// Importance of an alert. The most important ones are sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +49,6 @@ impl Severity {
     pub fn of(code: &str) -> Self {
         let urgency = || Code::named(code).and_then(Code::alerting).map(|alerting| alerting.urgency);
         match code {
-            FLAPPING => Self::Critical,
             WATCHDOG => Self::None,
             _ if urgency() == Some(Urgency::Page) => Self::Critical,
             _ => Self::Warning,

@@ -21,7 +21,7 @@ pub struct NotifySettings {
     pub alertmanager: Vec<HttpUrl>,
     /// URLs that get the same JSON, but each change only once. Default none.
     pub webhook: Vec<HttpUrl>,
-    /// A fault that passes within this time is never sent. Default 30 s.
+    /// A fault is sent when it has lasted for this time in total. Default 30 s.
     pub pending_for: Duration,
     /// Pause between two notifications of the same state. Default 60 s.
     pub resend_every: Duration,
@@ -65,14 +65,14 @@ impl NotifySettings {
         self.resend_every.max(EVALUATION) * 4
     }
 
-    /// Time for which an alert must last before it is sent. `pending_for` shifts the delays of all codes alike.
-    pub(super) fn delay(&self, code: &str) -> Duration {
-        let delay = Code::named(code).and_then(Code::alerting).map_or(DELAY_MIN, |alerting| alerting.delay);
+    /// Time for which an alert must have lasted in total before it is sent. `pending_for` shifts the delays of all codes alike.
+    pub(super) fn delay(&self, code: Code) -> Duration {
+        let delay = code.alerting().map_or(DELAY_MIN, |alerting| alerting.delay);
         self.pending_for.saturating_add(delay.saturating_sub(DELAY_MIN))
     }
 
     /// Time for which a finding must be over before its end is sent. By default 5 minutes, as in the rules for Prometheus.
-    pub fn end_after(&self) -> Duration {
+    pub(super) fn end_after(&self) -> Duration {
         self.pending_for.saturating_mul(10)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use plimsoll_health::{Judgement, Picture};
 use plimsoll_host::Random;
 use plimsoll_proto::v1::{self, AlertState, VolumeState, entry::Change};
 
@@ -12,7 +13,6 @@ use crate::cluster::testing::Cluster;
 use crate::cluster::{ClusterState, Outcome, RULES_VERSION};
 
 const START_MS: u64 = 1_700_000_000_000;
-const HOUR_MS: u64 = 3_600_000;
 const ALERTMANAGER: usize = 0;
 const WEBHOOK: usize = 1;
 
@@ -28,6 +28,7 @@ struct Inbox {
 
 struct World {
     cluster: Cluster,
+    alerts: OpenAlerts,
     board: Board,
     inboxes: [Inbox; 2],
     at: Duration,
@@ -53,7 +54,8 @@ impl World {
         let at = Duration::from_secs(1);
         let now = Now { at, date_ms: START_MS };
         let board = board(&cluster.state, now, &random);
-        Self { cluster, board, inboxes: Default::default(), at, random }
+        let alerts = OpenAlerts::new(settings(), cluster.state.alerts().notified());
+        Self { cluster, alerts, board, inboxes: Default::default(), at, random }
     }
 
     fn now(&self) -> Now {
@@ -83,8 +85,21 @@ impl World {
 
     fn look(&mut self) {
         let (now, state) = (self.now(), &self.cluster.state);
-        self.board.look(now, state.alerts().all(), |alert| state.alerts().ended_ms(alert));
-        self.board.tick(now, |alert| state.alerts().is_muted(alert, now.date_ms).then_some(Hold::Window));
+        let committed = state.alerts().all();
+        // A cluster without nodes has no findings, so only the entries count.
+        let status = v1::ClusterStatusResponse { leader: 1, ..Default::default() };
+        let picture = Picture {
+            status: &status,
+            topics: &[],
+            events: &[],
+            receivers: &[],
+            encrypted: true,
+            now_ms: now.date_ms,
+        };
+        let judgement = Judgement::new(&picture, &committed);
+        self.alerts
+            .look(now, committed, Some(&judgement), |alert| state.alerts().is_muted(alert, now.date_ms));
+        self.board.look(now, self.alerts.alerts(), |alert| state.alerts().ended_ms(alert));
     }
 
     /// One turn of the receiver's task. Returns false if nothing was due or the request failed.
@@ -127,6 +142,7 @@ impl World {
 
     /// Another controller leads. It knows only the applied state.
     fn fail_over(&mut self) {
+        self.alerts = OpenAlerts::new(settings(), self.cluster.state.alerts().notified());
         self.board = board(&self.cluster.state, self.now(), &self.random);
     }
 
@@ -143,18 +159,13 @@ impl World {
     }
 }
 
-/// Each change comes once and in order, and no subject has too many of them in an hour.
+/// Each change comes once and in order.
 fn check_log(log: &[(u64, v1::Alert, bool)], firing: &BTreeSet<String>, seed: u64) {
     let mut open = BTreeSet::new();
-    let log: Vec<_> = log.iter().filter(|(_, alert, _)| alert.code != WATCHDOG).collect();
-    for (at, alert, over) in &log {
+    for (_, alert, over) in log.iter().filter(|(_, alert, _)| alert.code != WATCHDOG) {
         let id = alert.id.clone();
         let new = if *over { open.remove(&id) } else { open.insert(id) };
         assert!(new, "seed {seed}: {} twice, over: {over}", alert.id);
-        let hour = log.iter().filter(|(other, about, _)| {
-            (*at..at + HOUR_MS).contains(other) && about.subject == alert.subject && about.code != FLAPPING
-        });
-        assert!(hour.count() <= 6, "seed {seed}: {}", alert.subject);
     }
     assert_eq!(&open, firing, "seed {seed}");
 }
@@ -180,36 +191,53 @@ fn one_fault_is_told_once_and_its_end_once_over_any_number_of_leaders() {
 }
 
 #[test]
-fn a_fault_that_passes_soon_is_never_sent() {
-    let mut world = World::new(2);
-    for _ in 0..30 {
-        world.toggle(1);
-        world.pass(20);
+fn short_faults_are_sent_only_if_they_add_up_to_the_delay_within_ten_minutes() {
+    for (calm_s, notifications) in [(700, 0), (300, 0), (270, 1), (10, 1)] {
+        let mut world = World::new(2);
+        for _ in 0..12 {
+            world.toggle(1);
+            world.pass(11);
+            world.toggle(1);
+            world.pass(calm_s);
+        }
+        assert_eq!(world.told().len(), notifications, "{calm_s}: {:?}", world.told());
     }
-    assert!(world.told().is_empty(), "{:?}", world.told());
 }
 
 #[test]
-fn a_subject_that_flaps_is_told_as_flapping_until_it_keeps_its_state() {
+fn a_fault_that_comes_back_stays_one_alert_for_days_and_over_leaders() {
     let mut world = World::new(3);
-    for _ in 0..20 {
+    for round in 0..20 {
         world.toggle(1);
         world.pass(60);
+        if round % 6 == 4 {
+            // A note about the same node makes the state forget old ones.
+            world.at += Duration::from_secs(2 * 86_400);
+            let other = v1::Alert { id: "other".to_owned(), spu_id: 1, index: 1, ..Default::default() };
+            let note = v1::NoteNotified {
+                receiver: "other".to_owned(),
+                resolved: vec![other],
+                ..Default::default()
+            };
+            world.apply(Change::NoteNotified(note));
+            world.fail_over();
+        }
     }
-    let times = [false, true, false, true, false, true];
-    let mut expected = times.map(|over| ("DISK_FULL".to_owned(), over)).to_vec();
-    expected.push((FLAPPING.to_owned(), false));
-    assert_eq!(world.told(), expected);
-    world.fail_over();
+    let told = |ends: &[bool]| Vec::from_iter(ends.iter().map(|over| ("DISK_FULL".to_owned(), *over)));
+    assert_eq!(world.told(), told(&[false, true, false]));
+    world.pass(250);
+    assert_eq!(world.told(), told(&[false, true, false, true]));
+}
+
+#[test]
+fn an_alert_of_an_entry_needs_no_judgement() {
+    let mut world = World::new(8);
     world.toggle(1);
-    world.pass(3500);
-    assert_eq!(world.told(), expected, "it has failed for good, but not for an hour");
-    world.pass(200);
-    expected.extend([(FLAPPING.to_owned(), true), ("DISK_FULL".to_owned(), false)]);
-    expected.sort();
-    let mut told = world.told();
-    told.sort();
-    assert_eq!(told, expected);
+    for expected in [AlertState::Pending, AlertState::Firing] {
+        world.alerts.look(world.now(), world.current(), None, |_| false);
+        assert_eq!(world.alerts.alerts(), [(world.current().remove(0), expected)]);
+        world.at += Duration::from_secs(30);
+    }
 }
 
 #[test]
@@ -290,8 +318,8 @@ fn what_does_not_fit_is_counted_and_never_critical() {
     let warnings = (0..ALERTS_MAX + 5).map(|number| alert("DISK_NEARFULL", number));
     let critical = (0..300).map(|number| alert("DISK_FULL", number));
     let now = world.now();
-    world.board.look(now, warnings.chain(critical).collect(), |_| None);
-    world.board.tick(now, |_| None);
+    let firing = warnings.chain(critical).map(|alert| (alert, AlertState::Firing));
+    world.board.look(now, firing.collect(), |_| None);
     // The watchdog takes a place, too.
     assert_eq!(world.board.listed(now).left_out, 6);
     let batch = world.board.next(ALERTMANAGER, now).unwrap();
@@ -316,8 +344,15 @@ mod long {
                 }
             }
             world.inboxes.iter_mut().for_each(|inbox| inbox.down = false);
-            world.pass(2 * HOUR_MS / 1000);
-            let firing: BTreeSet<String> = world.current().into_iter().map(|alert| alert.id).collect();
+            world.pass(1000);
+            let open = world.alerts.alerts().into_iter().map(|(alert, _)| alert);
+            let (firing, subjects): (BTreeSet<String>, Vec<String>) =
+                open.map(|alert| (alert.id, alert.subject)).unzip();
+            assert_eq!(
+                subjects,
+                Vec::from_iter(world.current().into_iter().map(|alert| alert.subject)),
+                "seed {seed}"
+            );
             assert_eq!(world.active(ALERTMANAGER), firing, "seed {seed}");
             check_log(&world.inboxes[WEBHOOK].log, &firing, seed);
         }

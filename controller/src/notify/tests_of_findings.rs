@@ -18,7 +18,7 @@ const DAY_S: u64 = 86_400;
 struct World {
     cluster: Cluster,
     board: Board,
-    findings: OpenFindings,
+    findings: OpenAlerts,
     node: v1::SpuStatus,
     seconds: u64,
     /// Code, id and true for the end of a fault.
@@ -33,10 +33,10 @@ fn now(seconds: u64) -> Now {
     Now { at: Duration::from_secs(seconds), date_ms: START_MS + seconds * 1000 }
 }
 
-fn leader(cluster: &Cluster, seconds: u64) -> (Board, OpenFindings) {
+fn leader(cluster: &Cluster, seconds: u64) -> (Board, OpenAlerts) {
     let notes = || cluster.state.alerts().notified();
     let board = Board::new(settings(), settings().receivers(), &Random::seeded(1), now(seconds), notes());
-    (board, OpenFindings::new(settings().end_after(), notes()))
+    (board, OpenAlerts::new(settings(), notes()))
 }
 
 impl World {
@@ -86,10 +86,8 @@ impl World {
             now_ms: now.date_ms,
         };
         let judgement = Judgement::new(&picture, &[]);
-        self.findings.look(now, &judgement, |id| self.board.is_firing(id));
-        self.board.look(now, self.findings.alerts().collect(), |_| None);
-        self.board
-            .tick(now, |alert| self.findings.holds_back(alert, Some(&judgement)).then_some(Hold::Judgement));
+        self.findings.look(now, Vec::new(), Some(&judgement), |_| false);
+        self.board.look(now, self.findings.alerts(), |_| None);
         let Some(batch) = self.board.next(0, now) else { return };
         let items = batch.items.iter().filter(|item| item.alert.code != WATCHDOG);
         self.sent.extend(
@@ -121,13 +119,17 @@ impl World {
 #[test]
 fn a_finding_waits_for_its_delay_and_is_sent_once_although_it_comes_and_goes() {
     let mut world = World::new();
-    for _ in 0..3 {
+    for _ in 0..29 {
         world.memory(v1::MemoryLevel::Pressure);
-        world.run(290);
+        world.run(10);
         world.memory(v1::MemoryLevel::Ok);
-        world.run(1);
+        world.run(5);
     }
     assert_eq!(world.told(), []);
+    world.memory(v1::MemoryLevel::Pressure);
+    assert_eq!(world.findings.lasting().count(), 0);
+    world.run(11);
+    assert_eq!(world.told(), [("MEMORY_LOW", false)], "300 s in total");
     for _ in 0..3 {
         world.memory(v1::MemoryLevel::Pressure);
         world.run(310);
@@ -175,5 +177,5 @@ fn a_warning_does_not_end_because_its_fault_has_become_worse() {
     world.memory(v1::MemoryLevel::Critical);
     world.run(1000);
     assert_eq!(world.told(), [("MEMORY_LOW", false), ("MEMORY_CRITICAL", false)]);
-    assert_eq!(world.findings.unconfirmed().count(), 1);
+    assert_eq!(world.findings.lasting().filter(|(_, fires)| *fires).count(), 2);
 }

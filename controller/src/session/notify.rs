@@ -3,6 +3,7 @@
 //! Each receiver has a task of its own, so a dead one delays nobody. Before each request a majority confirms
 //! that this controller still leads: a controller that lost the lead sends nothing, even after a long pause.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use super::shared::Shared;
 use super::{answer, cluster_time};
-use crate::notify::{self, Batch, Board, EVALUATION, Hold, Now, OpenFindings, Receiver};
+use crate::notify::{self, Batch, Board, EVALUATION, Now, OpenAlerts, Receiver};
 use crate::raft_runtime::View;
 
 /// Requests to one receiver at the same time. With a single one, 10,000 alerts would take a slow receiver long.
@@ -38,11 +39,12 @@ impl SharedBoard {
     }
 }
 
-/// A judgement of health, and the earlier findings that it lacks although they are not known to be over.
+/// A judgement of health, and the alerts that have followed from it.
 #[derive(Debug)]
 pub struct Judged {
     pub(crate) judgement: Arc<Judgement>,
-    pub(crate) unconfirmed: Vec<(Code, Subject)>,
+    /// The conditions that are not known to be over, each with true if its alert fires.
+    pub(crate) lasting: BTreeMap<(Code, Subject), bool>,
 }
 
 /// Findings and progress of the notifications of one controller, for its metrics.
@@ -117,7 +119,7 @@ async fn lead(shared: &Shared, term: u64) {
     // The notes of a receiver that is no longer configured never get their end.
     let is_configured =
         |note: &&v1::Notified| receivers.iter().any(|receiver| receiver.key() == note.receiver);
-    let findings = OpenFindings::new(settings.end_after(), state.alerts().notified().filter(is_configured));
+    let alerts = OpenAlerts::new(settings.clone(), state.alerts().notified().filter(is_configured));
     let board = SharedBoard(Arc::new(Mutex::new(board)));
     shared.board.send_replace(Some(board.clone()));
     // They end when this function returns.
@@ -143,11 +145,11 @@ async fn lead(shared: &Shared, term: u64) {
             (0..REQUESTS).map(send).chain([note])
         })
         .collect();
-    follow(shared, term, &board, findings).await;
+    follow(shared, term, &board, alerts).await;
 }
 
 /// Brings the alerts of the state and of the judgement to the board, until the term ends.
-async fn follow(shared: &Shared, term: u64, board: &SharedBoard, mut findings: OpenFindings) {
+async fn follow(shared: &Shared, term: u64, board: &SharedBoard, mut alerts: OpenAlerts) {
     loop {
         let view = shared.raft.view();
         if !leads(&view, term) {
@@ -156,20 +158,11 @@ async fn follow(shared: &Shared, term: u64, board: &SharedBoard, mut findings: O
         let now = now(shared);
         let state = &view.state;
         let judgement = shared.judgement.borrow().clone();
-        if let Some(judgement) = judgement.clone() {
-            findings.look(now, &judgement, |id| board.lock().is_firing(id));
-            let unconfirmed = findings.unconfirmed().cloned().collect();
-            shared.judged.send_replace(Some(Arc::new(Judged { judgement, unconfirmed })));
-        }
-        let mut alerts = state.alerts().all();
-        alerts.extend(findings.alerts());
-        board.lock().look(now, alerts, |alert| state.alerts().ended_ms(alert));
-        board.lock().tick(now, |alert| {
-            if findings.holds_back(alert, judgement.as_deref()) {
-                return Some(Hold::Judgement);
-            }
-            state.alerts().is_muted(alert, now.date_ms).then_some(Hold::Window)
-        });
+        let is_muted = |alert: &v1::Alert| state.alerts().is_muted(alert, now.date_ms);
+        alerts.look(now, state.alerts().all(), judgement.as_deref(), is_muted);
+        let judged = judgement.map(|judgement| Judged { judgement, lasting: alerts.lasting().collect() });
+        shared.judged.send_replace(judged.map(Arc::new));
+        board.lock().look(now, alerts.alerts(), |alert| state.alerts().ended_ms(alert));
         tokio::select! {
             () = shared.stopped() => return,
             () = shared.host.clock.sleep(EVALUATION) => {}

@@ -159,7 +159,7 @@ async fn starts(manager: &Alertmanager) -> anyhow::Result<BTreeMap<String, Strin
 
 /// A volume that fills and recovers all the time, ten times as fast as in life.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fault_that_comes_and_goes_is_hardly_sent() {
+async fn a_fault_that_comes_and_goes_is_sent_but_not_each_time() {
     prove("flapping", async |host: Host, scratch: Scratch| {
         let hook = Recorder::start(&host, Duration::ZERO, None).await;
         let flags = [&PATIENT[..], &["--webhook", &hook.url, "--pending-for", "3s"]].concat();
@@ -171,7 +171,7 @@ async fn a_fault_that_comes_and_goes_is_hardly_sent() {
             host.clock.sleep(seconds(2)).await;
         }
         let told = hook.told().len();
-        ensure!(told <= 3, "{:?}", hook.told());
+        ensure!((1..=3).contains(&told), "{:?}", hook.told());
 
         let tested = cluster.command(&["alert", "test"]).await?;
         ensure!(

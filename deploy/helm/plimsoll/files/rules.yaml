@@ -6,7 +6,8 @@
 #
 # - Silence resolves nothing. The label `from` says which servers tell about an alert. While they are silent, the alert
 #   is in `plimsoll:unconfirmed`, which keeps it firing.
-# - One fault notifies once. A finding has the value 0 while its cause pages. Its alert does not begin then, but goes on.
+# - The controllers decide when an alert begins. A finding has the value 0 until it has lasted for its delay in total, and
+#   while its cause pages. An alert that has begun goes on at either value, for example under a new leader.
 #
 # The order matters: a rule sees the results of the rules above it.
 groups:
@@ -908,7 +909,7 @@ groups:
           unless on (cluster) ALERTS{alertname="PlimsollNoQuorum"}
           unless on (cluster) (
             count by (cluster) (plimsoll:up == 0)
-            <= count by (cluster) (ALERTS{alertname=~"Plimsoll(SpuOffline|ControllerDown)"})
+            <= count by (cluster) (plimsoll:finding{code=~"SPU_OFFLINE|CONTROLLER_DOWN"})
           )
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollServerDown"})
         for: 5m

@@ -10,8 +10,12 @@ pub(in crate::commands::server) const ALERTMANAGER: Key = key(
 );
 pub(in crate::commands::server) const WEBHOOK: Key =
     key("webhook", Kind::Urls, "", "URL that gets each change of an alert once, as JSON; repeat it for each");
-pub(in crate::commands::server) const PENDING_FOR: Key =
-    key("pending_for", Kind::Span, "0s; at most 1d", "A fault that passes within this time is never sent");
+pub(in crate::commands::server) const PENDING_FOR: Key = key(
+    "pending_for",
+    Kind::Span,
+    "0s; at most 1d",
+    "A fault is sent when it has lasted for this time in total",
+);
 pub(in crate::commands::server) const RESEND_EVERY: Key =
     key("resend_every", Kind::Span, "1s; at most 1d", "Pause between two notifications of the same state");
 pub(in crate::commands::server) const NOTIFY_TIMEOUT: Key = key(
