@@ -24,6 +24,7 @@
 //! 8. A node that lacks memory is the last choice among the replicas on writable volumes. It gives its leaderships to
 //!    any of them that has memory, and stays in the set.
 
+mod back_off;
 mod damaged;
 mod eligible;
 mod former;
@@ -37,10 +38,11 @@ use plimsoll_proto::v1;
 
 use crate::cluster::{CacheLoss, ClusterState, Duty, Partition, Replica, SpuState, VolumeState};
 
+pub use back_off::ReturnBackOff;
 pub use damaged::{leave_damaged, leave_short};
 pub use eligible::remember_eligible;
 pub use former::{longest_log, remember_former, waits_for_former};
-pub use reach::Reach;
+pub use reach::{Reach, UNREACHED};
 pub use risk::{Candidates, at_risk, candidates, is_clean};
 pub use slow_return::{LeaderMove, VolumeReports, next_leader_moves};
 

@@ -14,6 +14,9 @@ use crate::cluster::{ClusterState, SpuState};
 /// Time for which a complaint must last. A follower tries again within a second, so it withdraws an outdated one sooner.
 const COMPLAINT_MIN: Duration = Duration::from_millis(2500);
 
+/// Reason of the move away from a leader that its followers can't reach.
+pub const UNREACHED: &str = "its followers can't reach the leader";
+
 /// The last finding about one run of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
@@ -71,12 +74,7 @@ impl Reach {
                     && !self.is_unreached(state, replica.spu)
             });
             if let Some(to) = successors.map(|replica| replica.spu).min_by_key(|spu| rank(state, *spu)) {
-                moves.push(LeaderMove {
-                    partition: id,
-                    to,
-                    reason: "its followers can't reach the leader",
-                    former_leaves: true,
-                });
+                moves.push(LeaderMove { partition: id, to, reason: UNREACHED, former_leaves: true });
                 found.insert(leader, Finding { incarnation, witnesses: cut_off });
             }
         }
@@ -95,6 +93,14 @@ impl Reach {
     /// Takes the result of a probe. `failed` has the nodes that answered, and did not reach this run of the node.
     pub fn probed(&mut self, (spu, incarnation): (SpuId, Incarnation), failed: BTreeSet<SpuId>) {
         self.findings.insert(spu, Finding { incarnation, witnesses: failed });
+    }
+
+    /// The nodes that do not reach this one: by a complaint that lasts, or in the last probe.
+    pub fn unreached_by(&self, state: &ClusterState, spu: SpuId, now: Duration) -> BTreeSet<SpuId> {
+        let complaints = self.complaints.range((spu, SpuId(0))..=(spu, SpuId(u32::MAX)));
+        let lasting = complaints.filter(|(_, since)| now.saturating_sub(**since) >= COMPLAINT_MIN);
+        let witnesses = self.finding(state, spu).into_iter().flat_map(|finding| &finding.witnesses);
+        lasting.map(|((_, follower), _)| *follower).chain(witnesses.copied()).collect()
     }
 
     /// True if leaderships may return to this node.
@@ -153,6 +159,21 @@ mod tests {
                 "{reports:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_cut_link_is_known_when_the_complaint_lasts_or_a_probe_fails() {
+        let (mut reach, cluster) = (Reach::default(), Cluster::with_topic());
+        let one: Heard<'_> = &[(1, &[]), (2, &[]), (3, &[1])];
+        let unreached_by = |reach: &Reach, spu, second| {
+            Vec::from_iter(reach.unreached_by(&cluster.state, SpuId(spu), Duration::from_secs(second)))
+        };
+        successors(&mut reach, &cluster, &[one; 3]);
+        assert_eq!(unreached_by(&reach, 1, 2), []);
+        assert_eq!(unreached_by(&reach, 1, 3), [SpuId(3)]);
+        assert_eq!(unreached_by(&reach, 2, 3), []);
+        reach.probed((SpuId(2), Incarnation(cluster.incarnation(2))), [SpuId(1)].into());
+        assert_eq!(unreached_by(&reach, 2, 3), [SpuId(1)]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::cluster::{ClusterState, Duty, Partition, Replica, SpuState};
 const PARTITIONS_A_MOVE: usize = 500;
 
 /// Reason of a move back to the first replica.
-const RETURN: &str = "preferred replica is back";
+pub(super) const RETURN: &str = "preferred replica is back";
 
 /// Latest reports of volumes. A volume without a recent report is missing.
 pub type VolumeReports = BTreeMap<(SpuId, VolumeId), VolumeFacts>;
@@ -32,21 +32,15 @@ pub struct LeaderMove {
     pub former_leaves: bool,
 }
 
-impl LeaderMove {
-    /// True if the move only gives the leadership back to the first replica.
-    pub fn is_return(&self) -> bool {
-        self.reason == RETURN
-    }
-}
-
 /// Returns the next leaderships to move. All leaders whose volumes refuse their topics leave at once, if their partitions can go on
 /// without them. Returns to preferred replicas are slow: one, and one more for each 500 partitions of the cluster.
 ///
-/// The new leader must be online, eligible, not `damaged`, and on a volume that takes its topic.
+/// The new leader must be online, eligible, not `damaged`, and on a volume that takes its topic. `may_return` holds back only returns.
 pub fn next_leader_moves(
     state: &ClusterState,
     volumes: &VolumeReports,
     damaged: &BTreeMap<PartitionId, BTreeSet<SpuId>>,
+    may_return: impl Fn(SpuId) -> bool,
 ) -> Vec<LeaderMove> {
     let partitions: usize = state.topics().values().map(|topic| topic.partitions.len()).sum();
     let returns_max = 1 + partitions / PARTITIONS_A_MOVE;
@@ -78,7 +72,8 @@ pub fn next_leader_moves(
                 moves.extend(successors.first().map(|first| move_to(first, "volume refuses the topic")));
             }
         } else if returns.len() < returns_max {
-            returns.extend(partition.replicas.first().filter(fits).map(|first| move_to(first, RETURN)));
+            let first = partition.replicas.first().filter(|first| fits(first) && may_return(first.spu));
+            returns.extend(first.map(|first| move_to(first, RETURN)));
         }
     }
     moves.extend(returns);

@@ -19,8 +19,8 @@ use super::memory::MemoryWatch;
 use super::offsets_topic::OffsetsTopic;
 use super::reach::Reaching;
 use super::shared::{EVENTS_WAITING_MAX, Shared};
-use super::{backup, cluster_time, holdings, probe, runaways, spill, topics, volume_removal};
-use crate::election::{LeaderMove, leave_damaged, leave_short, next_leader_moves};
+use super::{backup, cluster_time, holdings, outages, probe, runaways, spill, topics, volume_removal};
+use crate::election::{LeaderMove, ReturnBackOff, leave_damaged, leave_short, next_leader_moves};
 use crate::liveness::{Command, Event, Judge};
 use crate::placement;
 use crate::raft_runtime::View;
@@ -73,6 +73,7 @@ async fn lead(shared: &Shared, queue: &mut mpsc::Receiver<(Duration, Event)>) {
         noting_holdings: None,
         offsets: OffsetsTopic::new(now),
         reaching: Reaching::default(),
+        back_off: ReturnBackOff::new(&view.state),
         logged,
     };
     loop {
@@ -124,6 +125,7 @@ struct Decider {
     noting_holdings: Option<Task>,
     offsets: OffsetsTopic,
     reaching: Reaching,
+    back_off: ReturnBackOff,
     /// Index up to which events were logged.
     logged: u64,
 }
@@ -139,7 +141,8 @@ impl Decider {
             self.tick_at = at.saturating_add(self.shared.settings.tick);
             cluster_time::keep(&self.shared, at, view);
             self.leave_damaged(at, view);
-            let given_up = self.reaching.tick(&self.shared, at, &view.state);
+            self.back_off.follow(&view.state, at);
+            let given_up = self.reaching.tick(&self.shared, at, &view.state, &self.back_off);
             given_up
                 .into_iter()
                 .filter_map(|next| move_leader(view, next))
@@ -161,6 +164,7 @@ impl Decider {
             let (spu, from, to, reason) = (event.spu_id, &event.from, &event.to, &event.reason);
             match event.kind.as_str() {
                 "leader_changed"
+                | outages::KIND
                 | "in_sync_changed"
                 | "replica_relocated"
                 | "reassignment_started"
@@ -269,8 +273,10 @@ impl Decider {
         let mut volumes = self.shared.facts.volumes(since);
         // A volume without a report gets no leadership.
         volumes.retain(|(spu, _), _| self.reaching.may_lead(&view.state, *spu));
-        let mut next = next_leader_moves(&view.state, &volumes, &self.shared.facts.damaged(since));
-        next.retain(|next| self.shared.settings.returns_leaders || !next.is_return());
+        let may_return = |spu| {
+            self.shared.settings.returns_leaders && self.back_off.waiting(now).all(|(node, ..)| node != spu)
+        };
+        let next = next_leader_moves(&view.state, &volumes, &self.shared.facts.damaged(since), may_return);
         let changes = next.into_iter().filter_map(|next| move_leader(view, next));
         let moves: Vec<_> = changes.map(|change| propose(self.shared.clone(), change)).collect();
         if !moves.is_empty() {

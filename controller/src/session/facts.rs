@@ -11,6 +11,7 @@ use plimsoll_proto::v1;
 
 use super::cluster_time::ClockHeard;
 use super::memory::MemoryReport;
+use super::reach::LinkFaults;
 use super::topic_sizes::{Report, TopicSizes};
 use crate::cluster::ClusterState;
 use crate::placement::{Facts, Sizes};
@@ -53,6 +54,7 @@ pub(super) struct FactsTable {
     heard: Arc<Mutex<BTreeMap<SpuId, Heard>>>,
     waiting: Arc<Mutex<BTreeMap<SpuId, Waiting>>>,
     rivals: Arc<Mutex<BTreeMap<SpuId, Rival>>>,
+    links: Arc<Mutex<BTreeMap<SpuId, LinkFaults>>>,
     topic_sizes: Arc<Mutex<TopicSizes>>,
     log_sizes: Arc<Mutex<Sizes>>,
 }
@@ -110,6 +112,14 @@ impl FactsTable {
             .filter(|(_, heard)| heard.at >= since && heard.is_open)
             .map(|(spu, heard)| (*spu, named(heard)))
             .collect()
+    }
+
+    pub(super) fn note_links(&self, links: BTreeMap<SpuId, LinkFaults>) {
+        *self.links.lock().ignore_poison() = links;
+    }
+
+    pub(super) fn links(&self, spu: SpuId) -> LinkFaults {
+        self.links.lock().ignore_poison().get(&spu).cloned().unwrap_or_default()
     }
 
     pub(super) fn note_rival(&self, spu: SpuId, address: String, at: Duration) {

@@ -1,4 +1,5 @@
-//! Judges the health of the cluster while this controller leads, with the rules that `cluster health` uses.
+//! Judges the health of the cluster while this controller leads, with the rules that `cluster health` uses, and notes the
+//! outages of partitions.
 //!
 //! It has a thread of its own, because each look walks all partitions.
 
@@ -7,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_health::{Judgement, Picture, take_own_answer};
-use plimsoll_proto::v1::{self, ClusterStatusResponse};
+use plimsoll_proto::v1::{self, ClusterStatusResponse, entry::Change};
 
+use super::outages::Outages;
 use super::shared::Shared;
 use super::{cluster_time, notify, status};
 use crate::raft_runtime::{View, status_of};
@@ -41,6 +43,7 @@ async fn lead(shared: &Shared, term: u64) {
     let mut answers = BTreeMap::new();
     let mut ask_at = Duration::ZERO;
     let mut pause = PAUSE;
+    let mut outages = Outages::default();
     loop {
         clock.sleep(pause).await;
         if clock.now() >= ask_at {
@@ -54,6 +57,15 @@ async fn lead(shared: &Shared, term: u64) {
         let began = clock.now();
         shared.judgement.send_replace(Some(Arc::new(judge(shared, &view, &answers))));
         pause = PAUSE.max(clock.now().saturating_sub(began) * REST_FACTOR);
+        note_outages(shared, &view, &mut outages).await;
+    }
+}
+
+/// On full disks the journal keeps its room for elections. The next look repeats what is not committed.
+async fn note_outages(shared: &Shared, view: &View, outages: &mut Outages) {
+    let events = outages.unnoted(&view.state);
+    if !events.is_empty() && view.room_to_grow().is_ok() {
+        drop(shared.propose(Change::NoteActions(v1::NoteActionsRequest { events })).await);
     }
 }
 
@@ -66,10 +78,13 @@ fn judge(shared: &Shared, view: &View, answers: &BTreeMap<u64, ClusterStatusResp
     }
     let topics: Vec<v1::TopicInfo> =
         view.state.topics().iter().map(|(id, topic)| topic.to_info(*id)).collect();
+    // They tell why a node is offline.
+    let events: Vec<v1::ClusterEvent> =
+        view.state.events().after(0).filter(|event| event.kind == "spu_state").cloned().collect();
     let picture = Picture {
         status: &status,
         topics: &topics,
-        events: &[],
+        events: &events,
         receivers: &notify::receivers(shared),
         encrypted: shared.host.network.tls().is_some(),
         now_ms: cluster_time::date_ms(shared),

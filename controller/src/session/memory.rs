@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{Incarnation, SpuId};
-use plimsoll_proto::numbers::doubled;
 use plimsoll_proto::v1;
 
 use crate::cluster::ClusterState;
@@ -15,11 +14,7 @@ use crate::cluster::ClusterState;
 /// A longer wait would gain nothing: the node itself stays at that level for at least 5 s.
 const CRITICAL_MIN: Duration = Duration::from_secs(1);
 /// Time for which a marked node must take records before it may lead again. The same as the first hold of a node that crashes.
-const HOLD_FIRST: Duration = Duration::from_secs(10);
-/// Longest hold. If its leaderships exhaust the memory of a node, they then move only once in this time.
-const HOLD_MAX: Duration = Duration::from_secs(300);
-/// A node that is marked again within this time gets twice its last hold.
-const RELAPSE_WITHIN: Duration = Duration::from_secs(600);
+const SUFFICIENT_MIN: Duration = Duration::from_secs(10);
 
 /// The memory of a node in one heartbeat.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +30,6 @@ pub(super) struct MemoryReport {
 #[derive(Debug, Default)]
 pub(super) struct MemoryWatch {
     series: BTreeMap<SpuId, ReportSeries>,
-    marks: BTreeMap<SpuId, RecentMark>,
 }
 
 impl MemoryWatch {
@@ -47,7 +41,6 @@ impl MemoryWatch {
         now: Duration,
         fresh: Duration,
     ) -> Vec<v1::SetSpuMemory> {
-        self.follow_marks(state, now);
         let mut former_series = std::mem::take(&mut self.series);
         let mut due = Vec::new();
         for (id, spu) in state.spus().iter().filter(|(_, spu)| spu.state.is_live()) {
@@ -56,28 +49,13 @@ impl MemoryWatch {
             };
             let Some(report) = heard(*id).filter(counts) else { continue };
             let series = ReportSeries::continued(former_series.remove(id), report, fresh);
-            let needed =
-                self.marks.get(id).filter(|_| spu.lacks_memory).map_or(CRITICAL_MIN, |mark| mark.hold);
+            let needed = if spu.lacks_memory { SUFFICIENT_MIN } else { CRITICAL_MIN };
             if report.is_critical != spu.lacks_memory && series.length() >= needed {
                 due.push(entry(*id, report, needed));
             }
             self.series.insert(*id, series);
         }
         due
-    }
-
-    /// Notes the marks that the state has now, and forgets those that ended long ago.
-    fn follow_marks(&mut self, state: &ClusterState, now: Duration) {
-        for (id, _) in state.spus().iter().filter(|(_, spu)| spu.lacks_memory) {
-            let mark = self.marks.entry(*id).or_insert(RecentMark { hold: HOLD_FIRST, ended_at: None });
-            if mark.ended_at.take().is_some() {
-                mark.hold = doubled(mark.hold, 1, HOLD_MAX);
-            }
-        }
-        self.marks.retain(|id, mark| {
-            state.spus().lacks_memory(*id)
-                || now.saturating_sub(*mark.ended_at.get_or_insert(now)) < RELAPSE_WITHIN
-        });
     }
 }
 
@@ -102,14 +80,6 @@ impl ReportSeries {
     fn length(&self) -> Duration {
         self.latest.at.saturating_sub(self.began_at)
     }
-}
-
-/// The present mark of a node, or its last one.
-#[derive(Debug)]
-struct RecentMark {
-    /// Time for which the node must take records to end the mark.
-    hold: Duration,
-    ended_at: Option<Duration>,
 }
 
 fn entry(spu: SpuId, report: MemoryReport, lasted: Duration) -> v1::SetSpuMemory {
@@ -171,14 +141,6 @@ mod tests {
             }
             entries
         }
-
-        /// Marks the node, and returns the seconds of good reports after which the mark ends.
-        fn hold_after_lack(&mut self) -> u64 {
-            assert_eq!(self.beats(10, Some(true)), 1);
-            let began = self.now + BEAT;
-            assert!((0..1000).any(|_| self.beats(1, Some(false)) == 1), "the mark stays");
-            (self.now - began).as_secs()
-        }
     }
 
     #[test]
@@ -219,15 +181,6 @@ mod tests {
         let entries: usize =
             (0..50).map(|_| world.beats(10, Some(true)) + world.beats(15, Some(false))).sum();
         assert_eq!(entries, 1);
-    }
-
-    #[test]
-    fn the_hold_doubles_with_each_relapse_and_is_short_again_after_a_calm_time() {
-        let mut world = World::new();
-        let holds = Vec::from_iter((0..7).map(|_| world.hold_after_lack()));
-        assert_eq!(holds, [10, 20, 40, 80, 160, 300, 300]);
-        world.beats(1201, Some(false));
-        assert_eq!(world.hold_after_lack(), 10);
     }
 
     #[test]

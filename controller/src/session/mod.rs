@@ -47,6 +47,7 @@ mod missing;
 mod move_plan;
 mod notify;
 mod offsets_topic;
+mod outages;
 mod probe;
 mod producer_ids;
 mod propagation;

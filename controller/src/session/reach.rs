@@ -1,6 +1,6 @@
 //! Takes leaderships from nodes that their followers can't reach, and probes nodes before leaderships return to them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::shared::Shared;
 use crate::cluster::ClusterState;
-use crate::election::{LeaderMove, Reach};
+use crate::election::{LeaderMove, Reach, ReturnBackOff, UNREACHED};
 
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// A node counts as heard for two heartbeats.
@@ -22,6 +22,14 @@ const WITNESSES: usize = 2;
 /// A run of a node, and the witnesses that did not reach it.
 type Probed = ((SpuId, Incarnation), BTreeSet<SpuId>);
 
+/// What keeps other nodes from one node, for its status.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LinkFaults {
+    pub(super) unreached_by: BTreeSet<SpuId>,
+    /// Time until leaderships may return to it, if it has lost them again because its followers did not reach it.
+    pub(super) wait: Duration,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Reaching {
     reach: Reach,
@@ -31,7 +39,13 @@ pub(super) struct Reaching {
 
 impl Reaching {
     /// Returns the leaderships that must move now.
-    pub(super) fn tick(&mut self, shared: &Shared, now: Duration, state: &ClusterState) -> Vec<LeaderMove> {
+    pub(super) fn tick(
+        &mut self,
+        shared: &Shared,
+        now: Duration,
+        state: &ClusterState,
+        back_off: &ReturnBackOff,
+    ) -> Vec<LeaderMove> {
         if now < self.look_at {
             return Vec::new();
         }
@@ -60,7 +74,24 @@ impl Reaching {
                 )
             });
         }
+        shared.facts.note_links(self.faults(state, heard.keys().copied(), back_off, now));
         self.reach.give_way(state, now)
+    }
+
+    /// The faults of the nodes that are heard. Nobody reaches a dead node, which is no fault of a link.
+    fn faults(
+        &self,
+        state: &ClusterState,
+        heard: impl Iterator<Item = SpuId>,
+        back_off: &ReturnBackOff,
+        now: Duration,
+    ) -> BTreeMap<SpuId, LinkFaults> {
+        let of_node = |spu| {
+            let wait = back_off.waiting(now).find(|(node, _, reason)| (*node, *reason) == (spu, UNREACHED));
+            let wait = wait.map_or(Duration::ZERO, |(_, left, _)| left);
+            (spu, LinkFaults { unreached_by: self.reach.unreached_by(state, spu, now), wait })
+        };
+        heard.map(of_node).collect()
     }
 
     /// True if leaderships may return to this node.

@@ -104,12 +104,15 @@ fn spus(shared: &Shared, view: &View) -> Vec<v1::SpuStatus> {
                 let load = VolumeId::from_slice(&facts.volume_id).ok().and_then(|v| loads.get(&(*id, v)));
                 (facts.replicas, facts.leaders) = load.copied().unwrap_or_default();
             }
+            let links = Some(shared.facts.links(*id)).filter(|_| view.is_leader).unwrap_or_default();
             v1::SpuStatus {
                 info: Some(spu.to_info(*id)),
                 heartbeat_age_ms,
                 volumes,
                 clock_ahead_ms,
                 process: process.flatten(),
+                unreached_by: links.unreached_by.iter().map(|spu| spu.0).collect(),
+                unreached_wait_ms: millis(links.wait),
             }
         })
         .collect()

@@ -11,7 +11,7 @@ use crate::commands::topic::milliseconds;
 use crate::given;
 
 /// Kinds of events, as the controllers name them, beside those of an [`Action`].
-const KINDS: [&str; 35] = [
+const KINDS: [&str; 36] = [
     "access_changed",
     "maintenance_changed",
     "partition_released",
@@ -29,6 +29,7 @@ const KINDS: [&str; 35] = [
     "backup_state",
     "mirror_state",
     "topic_promoted",
+    "partition_state",
     "partitions_added",
     "reassignment_cancelled",
     "reassignment_finished",

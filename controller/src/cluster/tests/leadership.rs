@@ -150,7 +150,7 @@ fn leaders_return_one_at_a_time_when_their_first_replica_is_well() {
     let mut cluster = Cluster::with_topic();
     let mut levels = reports(DiskLevel::Normal);
     let next = |cluster: &Cluster, levels: &_| {
-        next_leader_moves(&cluster.state, levels, &[].into()).pop().map(|m| m.to.0)
+        next_leader_moves(&cluster.state, levels, &[].into(), |_| true).pop().map(|m| m.to.0)
     };
     assert_eq!(next(&cluster, &levels), None, "1 leads already");
     cluster.fill(1);
@@ -160,7 +160,12 @@ fn leaders_return_one_at_a_time_when_their_first_replica_is_well() {
     cluster.done(Change::SetInSync(cluster.in_sync(&[1, 2, 3])));
     assert_eq!(next(&cluster, &levels), Some(1));
     let damaged = cluster.state.partitions().map(|(id, ..)| (id, [SpuId(1)].into())).collect();
-    assert_eq!(next_leader_moves(&cluster.state, &levels, &damaged), [], "1 would lose the lead again");
+    assert_eq!(next_leader_moves(&cluster.state, &levels, &[].into(), |spu| spu.0 != 1), [], "1 must wait");
+    assert_eq!(
+        next_leader_moves(&cluster.state, &levels, &damaged, |_| true),
+        [],
+        "1 would lose the lead again"
+    );
 
     let one = (SpuId(1), crate::cluster::testing::volume(1));
     for (level, expected) in [
@@ -195,7 +200,7 @@ fn a_leader_leaves_only_a_volume_that_refuses_its_topic_and_only_if_the_others_c
         for (_, facts) in volumes.iter_mut().filter(|((spu, _), _)| refusing.contains(&spu.0)) {
             facts.runaways.push(v1::RunawayTopic { topic_id: TOPIC.to_bytes(), ..Default::default() });
         }
-        let moves = next_leader_moves(&cluster.state, &volumes, &[].into());
+        let moves = next_leader_moves(&cluster.state, &volumes, &[].into(), |_| true);
         assert_eq!(moves.iter().map(|next| next.to.0).collect::<Vec<_>>(), leaders, "{refusing:?}");
     }
 }
@@ -279,6 +284,6 @@ fn a_large_cluster_moves_several_leaderships_at_a_time() {
             }));
         }
         let levels = reports(DiskLevel::Normal);
-        assert_eq!(next_leader_moves(&cluster.state, &levels, &[].into()).len(), moves);
+        assert_eq!(next_leader_moves(&cluster.state, &levels, &[].into(), |_| true).len(), moves);
     }
 }

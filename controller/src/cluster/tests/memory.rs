@@ -15,7 +15,10 @@ fn lack(cluster: &mut Cluster, spu: u32) {
 /// The nodes to which leaderships would return now.
 fn returns(cluster: &Cluster) -> Vec<u32> {
     let levels = super::leadership::reports(DiskLevel::Normal);
-    next_leader_moves(&cluster.state, &levels, &Default::default()).iter().map(|next| next.to.0).collect()
+    next_leader_moves(&cluster.state, &levels, &Default::default(), |_| true)
+        .iter()
+        .map(|next| next.to.0)
+        .collect()
 }
 
 #[test]
