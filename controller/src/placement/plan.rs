@@ -139,6 +139,10 @@ impl Planning<'_> {
             };
             let Some(volume) = self.draft.layout.index_of(*place) else { continue };
             for departure in self.draft.replicas_on(volume).collect::<Vec<_>>() {
+                let others = self.draft.others(departure);
+                let has_place =
+                    self.draft.layout.volume_indexes().any(|to| self.is_other_place(departure, &others, to));
+                let hindrance = if has_place { hindrance } else { Hindrance::AwaitsReturn };
                 let hindrance = self.may_leave(departure, StepAim::Rebuild).err().unwrap_or(hindrance);
                 self.withhold_for(departure, StepAim::Rebuild, hindrance);
             }

@@ -30,6 +30,7 @@ pub(super) enum Hindrance {
     Moving,
     NoSource,
     RebuildsIn(Duration),
+    AwaitsReturn,
     AbsenceAnnounced,
     NetworkSuspected,
 }
@@ -56,6 +57,7 @@ impl Hindrance {
             Self::RebuildsIn(left) => {
                 return format!("the rebuild begins in {}, unless the replica returns", time_in_words(left));
             }
+            Self::AwaitsReturn => "no other node can take it, so it waits for its own",
             Self::AbsenceAnnounced => "its node's absence is planned; `spu drain` moves the replicas anyway",
             Self::NetworkSuspected => {
                 "several nodes fell silent together, so the network may have failed; `spu drain` moves the replicas anyway"

@@ -12,13 +12,20 @@ fn by_hand(entry: &mut v1::CreateTopicEntry) {
 /// Makes a cluster in which a move is withheld.
 type Setting = fn(&mut World);
 
-const SETTINGS: [(Setting, &str); 9] = [
+const SETTINGS: [(Setting, &str); 10] = [
     (
         |world| {
             world.topic(&[&[1, 2, 3]], 10);
             world.cluster.offline(1);
         },
         "begins in 15 min",
+    ),
+    (
+        |world| {
+            world.topic(&[&[1, 2, 3, 4]], 10);
+            world.cluster.offline(1);
+        },
+        "waits for its own",
     ),
     (
         |world| {
