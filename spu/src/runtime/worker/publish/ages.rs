@@ -103,7 +103,8 @@ fn is_credible(stamped_ms: u64, within: &RangeInclusive<u64>, segment_age_max: D
 pub(super) fn timestamp_at(volume: &mut Volume, partition: &PartitionId, offset: Offset) -> Option<u64> {
     let end = volume.log(partition)?.high_watermark;
     let header = BatchHeader::parse(&volume.read(partition, offset, end, 1).ok()?).ok()?;
-    header.append_time_ms().unwrap_or(header.base_timestamp_ms).try_into().ok()
+    // The age counts from the append, and a batch is appended after its newest record was made.
+    header.max_timestamp_ms.try_into().ok()
 }
 
 #[cfg(test)]
