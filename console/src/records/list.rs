@@ -11,13 +11,14 @@ use serde::Deserialize;
 
 use super::filter::Filter;
 use super::payload::Excerpt;
-use super::search::{Course, Cursor, Results, Search};
+use super::search::{Course, Cursor, PAGE_RECORDS, Results, Search};
 use crate::layout::{Page, Section};
 use crate::links;
 use crate::parts::{Tone, field, listed, tag, warning};
 use crate::problem::Problem;
 use crate::session::Answer;
 use crate::text::counted;
+
 use crate::visit::Visit;
 
 /// Partitions that one page reads. The others can be chosen one by one.
@@ -33,18 +34,16 @@ pub(crate) struct Asked {
     value: String,
     header: String,
     live: String,
-    /// Places of further pages, such as `0:120,1:77`.
-    before: String,
-    after: String,
+    /// The place of a further page, such as `0:120,1:77,2:`.
+    at: String,
 }
 
 impl Asked {
     /// The same search at another place.
-    fn link(&self, name: &str, place: &str) -> String {
+    fn link(&self, at: &str) -> String {
         let Self { topic, partition, from, key, value, header, .. } = self;
-        let from = if name == "after" { from.as_str() } else { "" };
         let filters = [("key", key.as_str()), ("value", value), ("header", header)];
-        let query = [("topic", topic.as_str()), ("partition", partition), ("from", from), (name, place)];
+        let query = [("topic", topic.as_str()), ("partition", partition), ("from", from), ("at", at)];
         links::to("/records", &[&query[..], &filters].concat())
     }
 
@@ -53,25 +52,41 @@ impl Asked {
     }
 
     fn course(&self) -> Answer<Course> {
-        let cursor = |text: &str| {
-            let pair =
-                |pair: &str| pair.split_once(':').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
-            let cursor: Option<Cursor> = text.split(',').map(pair).collect();
-            cursor.ok_or_else(|| Problem::wrong("The place in this address is not valid."))
-        };
         Ok(match self.from.trim() {
-            _ if self.is_live() => Course::Newest,
-            _ if !self.before.is_empty() => Course::Before(cursor(&self.before)?),
-            _ if !self.after.is_empty() => Course::After(cursor(&self.after)?),
-            "" => Course::Newest,
-            from if from.starts_with('-') => Course::Last(
-                from[1..].parse().map_err(|_| Problem::wrong("From: write the last ten records as -10."))?,
-            ),
+            _ if self.is_live() => Course::Live,
+            "" => Course::Backward(PAGE_RECORDS),
+            from if from.starts_with('-') => {
+                let records = from[1..].parse().ok().filter(|records| *records > 0);
+                Course::Backward(
+                    records.ok_or_else(|| Problem::wrong("From: write the last ten records as -10."))?,
+                )
+            }
             from => match from.parse().map_err(|why| Problem::wrong(format!("From: {why}")))? {
-                Place::Latest => Course::Newest,
-                place => Course::From(place),
+                Place::Latest => Course::Backward(PAGE_RECORDS),
+                place => Course::Forward(place),
             },
         })
+    }
+
+    /// `count` is the number of the topic's partitions.
+    fn cursor(&self, count: u32) -> Answer<Cursor> {
+        let place = |text: &str| match text.split_once(':')? {
+            (partition, "") => Some((partition.parse().ok()?, None)),
+            (partition, offset) => Some((partition.parse().ok()?, Some(offset.parse().ok()?))),
+        };
+        let cursor: Cursor = match self.partition.trim() {
+            _ if !self.at.is_empty() && !self.is_live() => {
+                let cursor = self.at.split(',').map(place).collect::<Option<_>>();
+                cursor.ok_or_else(|| Problem::wrong("The place in this address is not valid."))?
+            }
+            "" => (0..count.min(PARTITIONS_MAX)).map(|partition| (partition, None)).collect(),
+            one => Cursor::from([(one.parse().unwrap_or(u32::MAX), None)]),
+        };
+        if cursor.keys().any(|partition| *partition >= count) || cursor.len() > PARTITIONS_MAX as usize {
+            let last = count.saturating_sub(1);
+            return Err(Problem::wrong(format!("The partitions of this topic are 0 to {last}.")));
+        }
+        Ok(cursor)
     }
 }
 
@@ -114,45 +129,38 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
 }
 
 async fn found(visit: &Visit, asked: &Asked, count: u32) -> Answer<Markup> {
-    let (session, course) = (&visit.session, asked.course()?);
-    let partitions = match (&course, asked.partition.trim()) {
-        (Course::Before(cursor) | Course::After(cursor), _) => cursor.keys().copied().collect(),
-        (_, "") => (0..count.min(PARTITIONS_MAX)).collect(),
-        (_, one) => vec![one.parse().unwrap_or(u32::MAX)],
-    };
-    if partitions.iter().any(|partition| *partition >= count) || partitions.len() > PARTITIONS_MAX as usize {
-        return Err(Problem::wrong(format!(
-            "The partitions of this topic are 0 to {}.",
-            count.saturating_sub(1)
-        )));
-    }
+    let session = &visit.session;
+    let course = asked.course()?;
     let search = Search {
         client: session.client.clone(),
         host: session.host.clone(),
         topic: asked.topic.clone(),
         topic_id: session.client.topic_id(&asked.topic).ok_or_else(Problem::no_topic)?,
-        partitions,
+        cursor: asked.cursor(count)?,
         course,
         filter: Filter::new(&asked.key, &asked.value, &asked.header),
         decoder: visit.console.settings.decoder.clone(),
     };
-    let (searches, is_backward, is_filtered) =
-        (visit.console.searches.clone(), search.is_backward(), !search.filter.is_empty());
-    if !asked.is_live() {
-        return Ok(results(asked, &search.run(&searches, None).await?, is_backward, is_filtered));
+    let searches = visit.console.searches.clone();
+    let is_filtered = !search.filter.is_empty();
+    if course != Course::Live {
+        return Ok(results(asked, &search.run(&searches, None).await?, course, is_filtered));
     }
-    let key = format!("{} {}", search.topic_id, asked.link("live", "1"));
+    let key = format!("{} {}", search.topic_id, asked.link(""));
     let follow = |before: Option<std::sync::Arc<Answer<Results>>>| async move {
         search.run(&searches, before.as_deref().and_then(|before| before.as_ref().ok())).await
     };
     let latest = session.live_views.get(&key, follow).await;
-    (*latest).as_ref().map(|found| results(asked, found, true, is_filtered)).map_err(Clone::clone)
+    (*latest).as_ref().map(|found| results(asked, found, course, is_filtered)).map_err(Clone::clone)
 }
 
-fn results(asked: &Asked, found: &Results, is_backward: bool, is_filtered: bool) -> Markup {
-    let rest: Vec<String> =
-        found.rest.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect();
-    let (name, further) = if is_backward { ("before", "Older records") } else { ("after", "Newer records") };
+fn results(asked: &Asked, found: &Results, course: Course, is_filtered: bool) -> Markup {
+    let place = |(partition, offset): (&u32, &Option<u64>)| {
+        offset.map_or_else(|| format!("{partition}:"), |offset| format!("{partition}:{offset}"))
+    };
+    let rest: Vec<String> = found.rest.iter().map(place).collect();
+    let is_backward = course.is_backward();
+    let further = if is_backward { "Older records" } else { "Newer records" };
     let has_more = !rest.is_empty() && !asked.is_live();
     html! {
         @if !found.silent.is_empty() {
@@ -165,11 +173,11 @@ fn results(asked: &Asked, found: &Results, is_backward: bool, is_filtered: bool)
             @if is_filtered && !asked.is_live() { " found among " (counted(found.searched, "record")) }
             @if found.records.len() > 1 { @if is_backward { ", the newest first" } @else { ", the oldest first" } }
             "."
-            @if has_more && is_filtered { " The search has stopped at its limit; you can go on." }
+            @if has_more && found.rest.len() > found.silent.len() && found.records.len() < course.page_records() { " The search has stopped at its limit; you can go on." }
             @if found.has_skipped { " Records come faster than the page shows them." }
         }
         div.records id="records" { @for record in &found.records { (row(&asked.topic, record)) } }
-        @if has_more { p id="more" { a.button href=(asked.link(name, &rest.join(","))) { (further) } } }
+        @if has_more { p id="more" { a.button href=(asked.link(&rest.join(","))) { (further) } } }
     }
 }
 

@@ -11,6 +11,8 @@ use crate::text::{block, counted, line};
 /// Deeper levels of JSON get no more indentation. Otherwise a text of brackets would grow with the square of its length.
 const INDENTS_MAX: usize = 16;
 const HEX_PER_LINE: usize = 16;
+/// A longer header is shown like a value.
+const HEADER_LINE_BYTES: usize = 256;
 
 /// The beginning of some bytes. It is a copy, so that it does not keep a whole batch in memory.
 #[derive(Clone)]
@@ -33,11 +35,10 @@ pub(super) struct Excerpt {
 }
 
 impl Excerpt {
-    /// Keeps `bytes_max` of the key and of the value, and about twice as much of all headers together.
+    /// Keeps `bytes_max` of the key and of the value, and an eighth of that of each header.
     pub(super) fn new(record: &ConsumedRecord, bytes_max: usize) -> Self {
-        const HEADER_BYTES_MAX: usize = 256;
-        let header = |bytes: Option<&[u8]>| Payload::new(bytes, HEADER_BYTES_MAX);
-        let headers = record.headers.iter().take(bytes_max / HEADER_BYTES_MAX);
+        let header = |bytes: Option<&[u8]>| Payload::new(bytes, bytes_max / 8);
+        let headers = record.headers.iter().take(bytes_max / HEADER_LINE_BYTES);
         let headers: Vec<_> =
             headers.map(|(key, value)| (header(Some(key)), header(value.as_deref()))).collect();
         Self {
@@ -55,7 +56,12 @@ impl Excerpt {
         html! {
             @if !self.headers.is_empty() {
                 dl.headers {
-                    @for (key, value) in &self.headers { div { dt { (key.brief()) } dd { (value.brief()) } } }
+                    @for (key, value) in &self.headers {
+                        div {
+                            dt { (key.brief()) }
+                            dd { @if value.size > Some(HEADER_LINE_BYTES) { (value.laid_out()) } @else { (value.brief()) } }
+                        }
+                    }
                 }
             }
             @if self.headers_left_out > 0 { p.dim { "and " (counted(self.headers_left_out, "more header")) } }

@@ -2,9 +2,12 @@
 //!
 //! ```text
 //!   forward:    log start |......[ searched ->   ]..........| end       the oldest matches first
-//!   backward:   log start |..........[ searched  ]..........| end       the newest first; the range is chosen beforehand
-//!                                    ^ the next page ends here
+//!   backward:   log start |..[ step 3 ->  ][ 2 ->][1>]......| end       the newest first
+//!                            ^ the next page ends here
 //! ```
+//!
+//! A log can be read only forward, and its offsets may have no records. So a backward search takes steps that double, until
+//! it has a page.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -13,7 +16,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use plimsoll_advice::place::Place;
-use plimsoll_client::{Client, Consumer, ListOffsetsResponse, Offset, PartitionId, StartAt, TopicId};
+use plimsoll_client::{Client, Consumer, Offset, PartitionId, StartAt, TopicId};
 use plimsoll_host::Host;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_schema::{Decoder, Warnings};
@@ -24,7 +27,7 @@ use super::payload::Excerpt;
 use crate::problem::Problem;
 use crate::session::{Answer, in_time};
 
-const PAGE_RECORDS: usize = 50;
+pub(super) const PAGE_RECORDS: usize = 50;
 const EXCERPT_BYTES: usize = 2048;
 /// Limits of one search, which its partitions share.
 const RECORDS_MAX: u64 = 100_000;
@@ -32,6 +35,8 @@ const BYTES_MAX: u64 = 64 << 20;
 const TIME_MAX: Duration = Duration::from_secs(5);
 const PARTITIONS_AT_ONCE: usize = 8;
 const SEARCHES_AT_ONCE: usize = 4;
+/// A live view that nobody has watched for this long begins anew, because compaction may have removed its records.
+const WATCHED: Duration = Duration::from_secs(20);
 
 /// Limits the searches and downloads of all users together, and so their memory and their load on the nodes.
 #[derive(Clone)]
@@ -50,17 +55,29 @@ impl Searches {
     }
 }
 
-/// An offset for each partition.
-pub(super) type Cursor = BTreeMap<u32, u64>;
+/// The partitions to search, each with the offset at which the search goes on. `None` stands for the start of its course.
+pub(super) type Cursor = BTreeMap<u32, Option<u64>>;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Course {
-    /// Backward from the end.
-    Newest,
-    Before(Cursor),
-    From(Place),
-    /// Forward from this many records before the end of each partition.
-    Last(u64),
-    After(Cursor),
+    Forward(Place),
+    /// From the end, for a page of this many records.
+    Backward(usize),
+    /// Backward, again and again.
+    Live,
+}
+
+impl Course {
+    pub(super) fn is_backward(self) -> bool {
+        !matches!(self, Self::Forward(_))
+    }
+
+    pub(super) fn page_records(self) -> usize {
+        match self {
+            Self::Backward(records) => records.min(PAGE_RECORDS),
+            Self::Forward(_) | Self::Live => PAGE_RECORDS,
+        }
+    }
 }
 
 pub(super) struct Search {
@@ -68,7 +85,7 @@ pub(super) struct Search {
     pub(super) host: Host,
     pub(super) topic: String,
     pub(super) topic_id: TopicId,
-    pub(super) partitions: Vec<u32>,
+    pub(super) cursor: Cursor,
     pub(super) course: Course,
     pub(super) filter: Filter,
     pub(super) decoder: Option<Decoder>,
@@ -78,7 +95,7 @@ pub(super) struct Search {
 pub(crate) struct Results {
     pub(super) records: Vec<Excerpt>,
     pub(super) searched: u64,
-    /// The place at which the search can go on, in the partitions that have more.
+    /// The partitions that have more.
     pub(super) rest: Cursor,
     /// Partitions that did not answer, or not in time.
     pub(super) silent: Vec<u32>,
@@ -86,18 +103,61 @@ pub(crate) struct Results {
     pub(super) has_skipped: bool,
     pub(super) warnings: Warnings,
     /// Ends of the searched ranges. A live view goes on there.
-    ends: Cursor,
+    ends: BTreeMap<u32, u64>,
+    began: Duration,
 }
 
 /// The result in one partition.
+#[derive(Default)]
 struct Part {
     partition: u32,
     /// All matches in `range`, the oldest first.
     found: VecDeque<Excerpt>,
     range: Range<u64>,
     log: Range<u64>,
+    /// Time of the record up to which the search has come.
+    reached_ms: Option<i64>,
     searched: u64,
+    searched_bytes: u64,
     warnings: Warnings,
+}
+
+impl Part {
+    /// Nothing is searched yet.
+    fn at(partition: u32, log: Range<u64>, offset: u64) -> Self {
+        Self { partition, log, range: offset..offset, ..Self::default() }
+    }
+
+    fn prepend(&mut self, mut older: Self) {
+        older.found.append(&mut self.found);
+        self.found = older.found;
+        self.range.start = older.range.start;
+        self.reached_ms = older.reached_ms.or(self.reached_ms);
+        self.searched += older.searched;
+        self.searched_bytes += older.searched_bytes;
+        for error in older.warnings.all() {
+            self.warnings.add(error.clone());
+        }
+    }
+
+    /// The place of the next page, unless the log ends there.
+    fn rest(&self, course: Course) -> Option<u64> {
+        if course.is_backward() {
+            Some(self.found.back().map_or(self.range.start, |it| it.offset + 1))
+                .filter(|at| *at > self.log.start)
+        } else {
+            Some(self.found.front().map_or(self.range.end, |it| it.offset)).filter(|at| *at < self.log.end)
+        }
+    }
+
+    /// The time of the next match, the lowest first. Without a match, the time of the records that are not searched yet: the
+    /// later matches of other partitions must wait for the next page.
+    fn rank(&self, course: Course) -> Option<i128> {
+        let next = if course.is_backward() { self.found.back() } else { self.found.front() };
+        let unsearched_ms = self.reached_ms.filter(|_| course != Course::Live && self.rest(course).is_some());
+        let ms = i128::from(next.map(|it| it.timestamp_ms).or(unsearched_ms)?);
+        Some(if course.is_backward() { -ms } else { ms })
+    }
 }
 
 /// Logs the end of a search, also if the browser has left.
@@ -117,10 +177,6 @@ pub(super) async fn consumer(client: &Client, topic: &str, partition: u32, from:
 }
 
 impl Search {
-    pub(super) fn is_backward(&self) -> bool {
-        matches!(self.course, Course::Newest | Course::Before(_))
-    }
-
     /// With `before`, it searches only the records that have come since, and keeps the earlier matches.
     pub(super) async fn run(&self, searches: &Searches, before: Option<&Results>) -> Answer<Results> {
         let _turn = searches.turn(&self.host).await?;
@@ -132,102 +188,109 @@ impl Search {
     }
 
     async fn all(&self, before: Option<&Results>) -> Answer<Results> {
+        let began = self.host.clock.now();
+        let before = before.filter(|before| began.saturating_sub(before.began) < WATCHED);
         let seen = before.map(|before| before.ends.clone()).unwrap_or_default();
+        let mut kept = before.map(|before| before.records.clone()).unwrap_or_default();
         let mut floors = seen.clone();
         // Read one record again. Then the node checks the permission even while no new record comes.
-        if let Some(probe) = before.and_then(|before| before.records.first()) {
+        if let Some(probe) = kept.first() {
             floors.entry(probe.partition).and_modify(|floor| *floor = floor.saturating_sub(1));
         }
-        let (until, floors) = (self.host.clock.now() + TIME_MAX, &floors);
-        let read = |partition: u32| async move {
-            (partition, self.part(partition, floors.get(&partition).copied().unwrap_or(0), until).await)
+        let floors = &floors;
+        let read = |(partition, offset): (u32, Option<u64>)| async move {
+            let floor = floors.get(&partition).copied().unwrap_or(0);
+            (partition, offset, self.part(partition, offset, floor, began + TIME_MAX).await)
         };
-        let mut answers =
-            stream::iter(self.partitions.clone()).map(read).buffer_unordered(PARTITIONS_AT_ONCE);
-        let (mut parts, mut results) = (Vec::new(), Results { ends: seen.clone(), ..Results::default() });
-        while let Some((partition, answer)) = answers.next().await {
+        let mut answers = stream::iter(self.cursor.clone()).map(read).buffer_unordered(PARTITIONS_AT_ONCE);
+        let mut parts = Vec::new();
+        let mut results = Results { ends: seen.clone(), began, ..Results::default() };
+        while let Some((partition, offset, answer)) = answers.next().await {
             match answer {
                 Ok(part) => parts.push(part),
-                Err(problem) if problem.may_pass() => results.silent.push(partition),
+                // The next page tries it again, at the same place.
+                Err(problem) if problem.may_pass() => drop(results.rest.insert(partition, offset)),
                 Err(problem) => return Err(problem),
             }
         }
-        results.silent.sort_unstable();
+        results.silent = results.rest.keys().copied().collect();
         parts.sort_by_key(|part| part.partition);
         for part in &mut parts {
             let seen = seen.get(&part.partition).copied();
             part.found.retain(|record| seen.is_none_or(|seen| record.offset >= seen));
-            results.has_skipped |= seen.is_some_and(|seen| seen < part.range.start);
+            kept.retain(|record| record.partition != part.partition || record.offset >= part.log.start);
+            results.has_skipped |= seen.is_some_and(|seen| seen.max(part.log.start) < part.range.start);
             results.ends.insert(part.partition, part.range.end);
             results.searched += part.searched;
             for error in part.warnings.all() {
                 results.warnings.add(error.clone());
             }
         }
-        (results.records, results.rest) = merged(parts, self.is_backward());
-        results.records.extend(before.into_iter().flat_map(|before| before.records.clone()));
+        results.records = take_page(&mut parts, self.course);
+        results.records.extend(kept);
         results.records.truncate(PAGE_RECORDS);
-        // The next page tries a silent partition again, at the same place.
-        if let Course::Before(cursor) | Course::After(cursor) = &self.course {
-            results.rest.extend(cursor.iter().filter(|(partition, _)| results.silent.contains(partition)));
-        }
+        let rests = parts.iter().filter_map(|part| Some((part.partition, Some(part.rest(self.course)?))));
+        results.rest.extend(rests);
         Ok(results)
     }
 
-    async fn part(&self, partition: u32, floor: u64, until: Duration) -> Answer<Part> {
+    /// A backward search does not go below `floor`.
+    async fn part(&self, partition: u32, offset: Option<u64>, floor: u64, until: Duration) -> Answer<Part> {
         let clock = &self.host.clock;
-        let time = match self.course {
-            Course::From(place) => place.time_ms(clock.wall_ms()),
-            _ => None,
-        };
         let late = || Problem::unavailable("The time of the search has passed.");
         if clock.now() >= until {
             return Err(late());
         }
+        let time = match self.course {
+            Course::Forward(place) if offset.is_none() => place.time_ms(clock.wall_ms()),
+            _ => None,
+        };
         let id = PartitionId { topic_id: self.topic_id, index: partition };
         let ends = in_time(self.host.clone(), self.client.partition_ends(id, time)).await?;
-        let wanted = self.range(partition, &ends, floor);
-        let log = ends.log_start..ends.high_watermark;
-        let mut part = Part {
-            partition,
-            found: VecDeque::new(),
-            range: wanted.start..wanted.start,
-            log,
-            searched: 0,
-            warnings: Warnings::default(),
+        let log = ends.log_start..ends.records_end.unwrap_or(ends.high_watermark).max(ends.log_start);
+        let start = match self.course {
+            Course::Forward(Place::Earliest) => log.start,
+            Course::Forward(Place::Offset(offset)) => offset.get(),
+            _ => ends.offset_at_timestamp.unwrap_or(log.end),
         };
-        match clock.timeout(until.saturating_sub(clock.now()), self.scan(&mut part, wanted.end)).await {
-            Ok(scanned) => scanned.map(|()| part),
-            // The newest records come last, so half of a backward search is of no use.
-            Err(_) if self.is_backward() || part.searched == 0 => Err(late()),
+        let mut part = Part::at(partition, log.clone(), offset.unwrap_or(start).clamp(log.start, log.end));
+        let search = async {
+            if !self.course.is_backward() {
+                return self.scan(&mut part, log.end).await;
+            }
+            let offset_bytes = ends.bytes.checked_div(log.end - log.start).unwrap_or(0).max(1);
+            let step = (self.share(BYTES_MAX) / offset_bytes).clamp(1, saturate(PAGE_RECORDS));
+            self.step_back(&mut part, floor.max(log.start), step).await
+        };
+        let searched = clock.timeout(until.saturating_sub(clock.now()), search).await;
+        match searched {
+            Ok(searched) => searched.map(|()| part),
+            Err(_) if part.range.is_empty() => Err(late()),
             Err(_) => Ok(part),
         }
     }
 
-    /// This partition's share of a limit.
+    /// One partition's share of a limit.
     fn share(&self, limit: u64) -> u64 {
-        limit / saturate::<u64>(self.partitions.len().max(1))
+        limit / saturate::<u64>(self.cursor.len().max(1))
     }
 
-    /// The offsets to search, at most.
-    fn range(&self, partition: u32, ends: &ListOffsetsResponse, floor: u64) -> Range<u64> {
-        let (first, last) = (ends.log_start, ends.high_watermark.max(ends.log_start));
-        let at = match &self.course {
-            Course::Newest | Course::From(Place::Latest) => last,
-            Course::Before(cursor) | Course::After(cursor) => cursor.get(&partition).copied().unwrap_or(last),
-            Course::Last(records) => last.saturating_sub(*records),
-            Course::From(Place::Earliest) => first,
-            Course::From(Place::Offset(offset)) => offset.get(),
-            Course::From(Place::Ago(_) | Place::At(_)) => ends.offset_at_timestamp.unwrap_or(last),
-        };
-        let at = at.clamp(first, last);
-        if !self.is_backward() {
-            return at..last;
+    fn has_enough(&self, part: &Part) -> bool {
+        part.found.len() >= self.course.page_records()
+            || part.searched >= self.share(RECORDS_MAX)
+            || part.searched_bytes >= self.share(BYTES_MAX)
+    }
+
+    /// Extends the range of `part` downward. Cancel safe: the newest records of a step come last, so only whole steps count.
+    async fn step_back(&self, part: &mut Part, floor: u64, mut step: u64) -> Answer<()> {
+        while part.range.start > floor && !self.has_enough(part) {
+            let start = part.range.start.saturating_sub(step).max(floor);
+            let mut older = Part::at(part.partition, part.log.clone(), start);
+            self.scan(&mut older, part.range.start).await?;
+            part.prepend(older);
+            step = step.saturating_mul(2);
         }
-        let wanted = if self.filter.is_empty() { PAGE_RECORDS as u64 } else { self.share(RECORDS_MAX) };
-        let record_bytes = ends.bytes.checked_div(last - first).unwrap_or(0).max(1);
-        let records = wanted.min(self.share(BYTES_MAX) / record_bytes).max(1);
-        at.saturating_sub(records).max(first).max(floor).min(at)..at
+        Ok(())
     }
 
     /// Extends the range of `part` up to `end`. Cancel safe.
@@ -237,8 +300,8 @@ impl Search {
         }
         let mut consumer =
             Box::pin(consumer(&self.client, &self.topic, part.partition, part.range.end)).await?;
-        let mut bytes = 0;
-        while part.range.end < end {
+        let is_backward = self.course.is_backward();
+        while part.range.end < end && (is_backward || !self.has_enough(part)) {
             let Some(mut record) =
                 consumer.next().await.transpose()?.filter(|record| record.offset.get() < end)
             else {
@@ -250,16 +313,16 @@ impl Search {
             }
             // Decoding takes time. This lets the limit of time act, and other pages be served.
             tokio::task::consume_budget().await;
-            (part.range.end, part.searched) = (record.offset.get() + 1, part.searched + 1);
+            if !is_backward || part.searched == 0 {
+                part.reached_ms = Some(record.timestamp_ms);
+            }
+            part.range.end = record.offset.get() + 1;
+            part.searched += 1;
             let headers = record.headers.iter().flat_map(|(key, value)| [Some(key), value.as_ref()]);
             let all = headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten();
-            bytes += all.map(|bytes| bytes.len() as u64).sum::<u64>();
+            part.searched_bytes += all.map(|bytes| bytes.len() as u64).sum::<u64>();
             if self.filter.matches(&record) {
                 part.found.push_back(Excerpt::new(&record, EXCERPT_BYTES));
-            }
-            let is_spent = part.searched >= self.share(RECORDS_MAX) || bytes >= self.share(BYTES_MAX);
-            if !self.is_backward() && (is_spent || part.found.len() == PAGE_RECORDS) {
-                break;
             }
             if part.found.len() > PAGE_RECORDS {
                 part.range.start = part.found.pop_front().map_or(0, |dropped| dropped.offset + 1);
@@ -269,30 +332,12 @@ impl Search {
     }
 }
 
-/// Takes a page from all partitions by time, keeping the order of each. Also returns the place of the next page.
-fn merged(mut parts: Vec<Part>, is_backward: bool) -> (Vec<Excerpt>, Cursor) {
-    let mut records = Vec::new();
-    while records.len() < PAGE_RECORDS {
-        let left = parts.iter_mut().map(|part| &mut part.found).filter(|found| !found.is_empty());
-        let next = match is_backward {
-            true => {
-                left.max_by_key(|found| found.back().map(|it| it.timestamp_ms)).and_then(VecDeque::pop_back)
-            }
-            false => {
-                left.min_by_key(|found| found.front().map(|it| it.timestamp_ms)).and_then(VecDeque::pop_front)
-            }
-        };
-        let Some(next) = next else { break };
-        records.push(next);
-    }
-    let rest = |part: &Part| {
-        let at = match is_backward {
-            true => Some(part.found.back().map_or(part.range.start, |it| it.offset + 1))
-                .filter(|at| *at > part.log.start),
-            false => Some(part.found.front().map_or(part.range.end, |it| it.offset))
-                .filter(|at| *at < part.log.end),
-        };
-        Some((part.partition, at?))
+/// Takes a page from all partitions by time, keeping the order of each.
+fn take_page(parts: &mut [Part], course: Course) -> Vec<Excerpt> {
+    let next = || {
+        let ranked = parts.iter_mut().filter_map(|part| Some((part.rank(course)?, part)));
+        let (_, part) = ranked.min_by_key(|(rank, part)| (*rank, part.found.is_empty()))?;
+        if course.is_backward() { part.found.pop_back() } else { part.found.pop_front() }
     };
-    (records, parts.iter().filter_map(rest).collect())
+    std::iter::from_fn(next).take(course.page_records()).collect()
 }
