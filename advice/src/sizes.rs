@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_client::{Cleaning, Client, LogSize, LogsOfTopic, NodeError, PartitionId, SpuId, TopicId};
+use plimsoll_client::{
+    Cleaning, Client, ConsumeError, LogSize, LogsOfTopic, NodeError, PartitionId, SpuId, StartAt, TopicId,
+};
 use plimsoll_host::Host;
 use plimsoll_proto::v1::SpuState;
 
@@ -89,6 +91,17 @@ pub async fn ask(client: &Client, host: &Host, topic: Option<TopicId>) -> Sizes 
         }
     }
     sizes
+}
+
+/// Reads a whole topic to count its records. The nodes know only offsets, and compaction and the markers of transactions
+/// leave offsets without a record.
+pub async fn count_records(client: &Client, topic: &str) -> Result<u64, ConsumeError> {
+    let mut consumer = client.consumer(topic).start(StartAt::Earliest).until_fixed_end().build().await?;
+    let mut records = 0;
+    while consumer.next().await.transpose()?.is_some() {
+        records += 1;
+    }
+    Ok(records)
 }
 
 impl Sizes {

@@ -14,15 +14,17 @@ pub(crate) enum Section {
     Groups,
     Transactions,
     Cluster,
+    Events,
     Users,
 }
 
-const SECTIONS: [(Section, &str, &str); 6] = [
+const SECTIONS: [(Section, &str, &str); 7] = [
     (Section::Overview, "/", "Overview"),
     (Section::Topics, "/topics", "Topics"),
     (Section::Groups, "/groups", "Groups"),
     (Section::Transactions, "/transactions", "Transactions"),
     (Section::Cluster, "/cluster", "Cluster"),
+    (Section::Events, "/events", "Events"),
     (Section::Users, "/users", "Users"),
 ];
 
@@ -88,8 +90,9 @@ pub(crate) fn respond(frame: &Frame<'_>, page: Page) -> Response {
 }
 
 fn header(frame: &Frame<'_>, current: Section) -> Markup {
-    let is_offered =
-        |section| !(frame.hides_cluster && matches!(section, Section::Overview | Section::Cluster));
+    let is_offered = |section| {
+        !(frame.hides_cluster && matches!(section, Section::Overview | Section::Cluster | Section::Events))
+    };
     html! {
         header {
             span.brand { img src="/icon.svg" alt="" width="24" height="24"; "Plimsoll" }

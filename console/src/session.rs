@@ -6,6 +6,7 @@ use std::time::Duration;
 use plimsoll_advice::groups::{self, Described};
 use plimsoll_advice::mirrors::{self, MirrorStatus};
 use plimsoll_advice::moves::MovePlan;
+use plimsoll_advice::sizes::count_records;
 use plimsoll_advice::words::hex;
 use plimsoll_client::{ChangeAccessResponse, Client, GroupInfo, Invalid, TopicId, TransactionInfo};
 use plimsoll_host::Host;
@@ -18,7 +19,7 @@ use crate::pages::volume::Detail;
 use crate::problem::Problem;
 use crate::recent::Recent;
 use crate::records::search::Results;
-use crate::stock::Stock;
+use crate::stock::{Stock, Stocked};
 use crate::timeline::{Period, Subject, Timeline};
 
 /// A page does not wait longer for coordinators and leaders.
@@ -58,6 +59,7 @@ pub(crate) struct Session {
     pub(crate) live_views: Recent<Answer<Results>>,
     look: Recent<Look>,
     stock: Recent<Stock>,
+    counts: Recent<Option<u64>>,
     groups: Recent<Answer<Vec<GroupInfo>>>,
     described: Recent<Answer<Described>>,
     mirrors: Recent<Answer<MirrorStatus>>,
@@ -80,6 +82,7 @@ impl Session {
             live_views: Recent::new(host),
             look: Recent::new(host),
             stock: Recent::new(host),
+            counts: Recent::new(host),
             groups: Recent::new(host),
             described: Recent::new(host),
             mirrors: Recent::new(host),
@@ -98,6 +101,19 @@ impl Session {
 
     pub(crate) async fn stock(&self) -> Arc<Stock> {
         self.stock.get("", |_| Stock::ask(self.client.clone(), self.host.clone())).await
+    }
+
+    /// Reads the topic, but only once while it does not change.
+    pub(crate) async fn count_records(&self, id: TopicId, topic: &Stocked) -> Option<u64> {
+        let (client, name) = (self.client.clone(), topic.name.clone());
+        let count = in_time(self.host.clone(), async move { count_records(&client, &name).await });
+        let ask = |before: Option<Arc<Option<u64>>>| async move {
+            match before.and_then(|before| *before) {
+                Some(records) => Some(records),
+                None => count.await.ok(),
+            }
+        };
+        *self.counts.get(&format!("{id} {:?} {}", topic.offsets, topic.bytes), ask).await
     }
 
     pub(crate) async fn timeline(&self, subject: Subject, period: Period) -> Arc<Timeline> {
@@ -169,6 +185,7 @@ impl Session {
         self.look.forget();
         self.stock.forget();
         self.volumes.forget();
+        self.live_views.forget();
         self.groups.forget();
         self.described.forget();
         self.moves.forget();

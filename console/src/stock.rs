@@ -28,7 +28,8 @@ pub(crate) struct Stocked {
     pub(crate) faulty: u64,
     /// False if no node has told a size.
     pub(crate) is_known: bool,
-    pub(crate) records: u64,
+    /// At least the number of its records. Absent unless every partition is known.
+    pub(crate) offsets: Option<u64>,
     /// Size and rate of one copy.
     pub(crate) bytes: u64,
     pub(crate) fill_bytes_per_s: u64,
@@ -66,6 +67,7 @@ impl Stocked {
         let mut topic = Self {
             name: info.name.clone(),
             config: info.shown_config().unwrap_or_default(),
+            offsets: Some(0),
             ..Self::default()
         };
         for partition in &info.partitions {
@@ -74,9 +76,13 @@ impl Stocked {
             topic.down += u64::from(is_down);
             topic.faulty += u64::from(!is_down && partition.lacks_copy());
             let id = PartitionId { topic_id, index: partition.index };
-            let Some(size) = sizes.of(id, Some(SpuId(partition.leader))) else { continue };
+            let Some(size) = sizes.of(id, Some(SpuId(partition.leader))) else {
+                topic.offsets = None;
+                continue;
+            };
             topic.is_known = true;
-            topic.records = topic.records.saturating_add(size.high_watermark.saturating_sub(size.log_start));
+            let offsets = size.high_watermark.saturating_sub(size.log_start);
+            topic.offsets = topic.offsets.map(|sum| sum.saturating_add(offsets));
             topic.bytes = topic.bytes.saturating_add(size.bytes);
             topic.fill_bytes_per_s = topic.fill_bytes_per_s.saturating_add(size.fill_bytes_per_s);
             topic.disk_bytes = topic.disk_bytes.saturating_add(size.disk_bytes);

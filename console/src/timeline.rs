@@ -1,6 +1,7 @@
 //! Traffic or lag over time: the answers of all storage nodes, added up.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use plimsoll_client::{Client, SpuId, SpuState, TopicId};
@@ -130,7 +131,7 @@ impl Timeline {
             step.figures = [records.saturating_add(point.unread_records), ms.max(point.lag_ms)];
         }
         for writer in &answer.writers {
-            let idle_ms = self.writers.entry(writer.client.clone()).or_insert(writer.idle_ms);
+            let idle_ms = self.writers.entry(without_port(&writer.client)).or_insert(writer.idle_ms);
             *idle_ms = writer.idle_ms.min(*idle_ms);
         }
     }
@@ -139,6 +140,14 @@ impl Timeline {
     pub(crate) fn known_ms(&self) -> u64 {
         self.step_ms.saturating_mul(self.steps.len().try_into().unwrap_or(u64::MAX))
     }
+}
+
+/// A client has a connection to each node, and each has another port.
+fn without_port(client: &str) -> String {
+    let shortened = client
+        .split_once(' ')
+        .and_then(|(address, names)| Some(format!("{} {names}", address.parse::<SocketAddr>().ok()?.ip())));
+    shortened.unwrap_or_else(|| client.to_owned())
 }
 
 fn length(answer: &ListTimelineResponse) -> usize {

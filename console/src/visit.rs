@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use plimsoll_client::Operation;
 use plimsoll_proto::access::{Resource, Scope, operation_name};
+use plimsoll_proto::group::is_internal;
 
 use crate::figures::{Figures, Look, Trouble};
 use crate::layout::{self, Frame, Page};
@@ -50,7 +51,7 @@ impl Visit {
         let frame = Frame {
             user: user.as_deref().map(|user| (user, signer.sign("log out", ""))),
             read_only: self.console.settings.read_only,
-            hides_cluster: !self.scope.allows(Operation::Describe, Resource::Cluster),
+            hides_cluster: !self.sees_cluster(),
             old: self.look.why_old(client, host.clock.now()),
         };
         layout::respond(&frame, page.unwrap_or_else(|problem| retried(&problem, self.is_safe)))
@@ -98,6 +99,15 @@ impl Visit {
 
     pub(crate) fn may_administer(&self) -> bool {
         self.may(Operation::Admin, Resource::Cluster)
+    }
+
+    pub(crate) fn sees_cluster(&self) -> bool {
+        self.scope.allows(Operation::Describe, Resource::Cluster)
+    }
+
+    /// The servers show their own topics to every user, because clients need them.
+    pub(crate) fn sees(&self, topic: &str) -> bool {
+        !is_internal(topic) || self.sees_cluster()
     }
 
     pub(crate) fn may_read(&self, topic: &str) -> bool {

@@ -283,7 +283,7 @@ def traffic_and_lag_have_a_past_and_a_missing_node_is_named(rig: Rig) -> None:
         assert "is not known" in page.text("#extent") and not page.text("#lacks")
         shots_at_both_widths(rig, name)
     assert 0 < kib_per_s(page.text("#sizes div:last-child")) < 140
-    page.wait("#writers", "127.0.0.1:")
+    page.wait("#writers", "127.0.0.1 (")
     page.follow("Last day")
     page.wait("#extent", "6 min")
     rig.shot("day")

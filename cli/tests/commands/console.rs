@@ -74,7 +74,6 @@ fn every_page_shows_the_cluster_although_the_port_of_the_console_was_taken() {
     browser.get("/transactions").has(200, &["No transaction is open"]);
     browser.get("/users").has(200, &["Permissions are off"]);
     browser.get("/topic?name=orders").has(200, &["consumer-billing"]);
-    assert_eq!(keys(&browser, "/records?topic=orders&from=-10").len(), 20);
     for missing in ["/topic?name=x", "/group?name=x", "/volume?spu=9", "/records?topic=x", "/x"] {
         browser.get(missing).has(404, &["Not found"]);
     }
@@ -87,7 +86,7 @@ fn every_page_shows_the_cluster_although_the_port_of_the_console_was_taken() {
     assert_eq!(keys(&browser, "/records?topic=orders&key=k11&value=:117&header=from%3Dweb"), ["k117"]);
     assert_eq!(keys(&browser, "/records?topic=orders&header=from%3Dapp"), [""; 0]);
     assert!(!browser.get("/records?topic=orders").has(200, &["&lt;b&gt;"]).body.contains("<b>"));
-    for wrong in ["from=soon", "partition=2", "after=x", "before=7:1"] {
+    for wrong in ["from=soon", "partition=2", "at=x", "at=7:1", "from=-0"] {
         browser.get(&format!("/records?topic=orders&{wrong}")).has(400, &[]);
     }
 
@@ -247,7 +246,8 @@ fn people_log_in_as_themselves_and_see_only_what_they_may() {
     welcome.has(303, &["location: /topics", "HttpOnly; SameSite=Strict"]);
     browser.cookie = welcome.head.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap().to_owned();
     assert!(!browser.until("/topics", "shop-orders").body.contains("salaries"));
-    browser.get("/").has(403, &["describe"]);
+    browser.get("/").has(303, &["location: /topics"]);
+    browser.get("/cluster").has(403, &["describe"]);
     browser.get("/topic?name=salaries").has(404, &[]);
     browser.get("/change/delete?topic=shop-orders").has(403, &["PERMISSION_DENIED"]);
     for page in ["/topics", "/topic?name=shop-orders"].map(|path| browser.get(path)) {

@@ -4,6 +4,7 @@ mod certificates;
 mod command_line;
 mod compaction;
 mod console;
+mod console_pages;
 mod disks;
 mod documents;
 mod dry_runs;

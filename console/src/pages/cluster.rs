@@ -20,14 +20,20 @@ use crate::session::Answer;
 use crate::text::{capital, last_word, line};
 use crate::visit::Visit;
 
+const NEEDS_LEADER: &str = "Not known: only the leading controller has them.";
+
 pub(crate) async fn show(visit: Visit) -> Response {
     visit.show(page(&visit).await)
 }
 
 async fn page(visit: &Visit) -> Answer<Page> {
     let figures = visit.figures()?;
-    let plan = visit.session.moves().await;
-    let mirrored = if figures.status.mirror.is_some() { Some(visit.session.mirrors().await) } else { None };
+    let plan = if figures.is_led() { Some(visit.session.moves().await) } else { None };
+    let mirrored = if figures.is_led() && figures.status.mirror.is_some() {
+        Some(visit.session.mirrors().await)
+    } else {
+        None
+    };
     let body = html! {
         h1 { "Cluster" }
         p.dim.path { (hex(&figures.status.cluster_id)) " \u{b7} feature level " (figures.status.feature_level) }
@@ -41,7 +47,11 @@ async fn page(visit: &Visit) -> Answer<Page> {
         }
         section {
             h2 { "Moves of replicas" }
-            @match &*plan { Ok(plan) => (moves(visit, plan)), Err(problem) => (problem.notice()), }
+            @match plan.as_deref() {
+                Some(Ok(plan)) => (moves(visit, plan)),
+                Some(Err(problem)) => (problem.notice()),
+                None => p.dim { (NEEDS_LEADER) },
+            }
         }
         @if let Some(mirrored) = &mirrored {
             section {
@@ -53,7 +63,7 @@ async fn page(visit: &Visit) -> Answer<Page> {
             h2 { "Alerts" }
             @match &figures.alerts {
                 Some(listed) => (alerts(listed, visit.now_ms())),
-                None => p.dim { "Not known: only the leading controller has them." },
+                None => p.dim { (NEEDS_LEADER) },
             }
         }
     };
@@ -104,7 +114,9 @@ fn nodes(visit: &Visit, figures: &Figures) -> Markup {
                 td { (kafka_addresses(info)) }
                 td { (version(spu.process.as_ref())) }
                 td { @if info.rack.is_empty() { (UNKNOWN) } @else { (line(&info.rack)) } }
-                td { (volumes.iter().map(|it| it.leaders).sum::<u32>()) " of " (volumes.iter().map(|it| it.replicas).sum::<u32>()) }
+                // The last report of a dead node still counts its leaders.
+                @let leaders = volumes.iter().filter(|_| info.state() != SpuState::Offline).map(|it| it.leaders);
+                td { (leaders.sum::<u32>()) " of " (volumes.iter().map(|it| it.replicas).sum::<u32>()) }
                 td.path.name { @for volume in volumes { div { a href=(links::volume(volume)) { (line(&volume.path)) } } } }
                 td.end { @if visit.may_administer() { (changes(info)) } }
             }
@@ -166,7 +178,9 @@ fn version(process: Option<&ProcessFacts>) -> String {
 fn controller_row(controller: &ControllerStatus, is_led: bool) -> Markup {
     let (tone, state) = match (controller.leader, controller.reachable) {
         _ if !controller.failure.is_empty() => (Tone::Bad, "failed"),
-        _ if !is_led => (Tone::Plain, "unknown"),
+        // Each controller that answers tells the facts of its process.
+        _ if !is_led && controller.process.is_some() => (Tone::Warn, "runs, without a leader"),
+        _ if !is_led => (Tone::Bad, "does not answer"),
         (true, _) => (Tone::Good, "leads"),
         (false, true) => (Tone::Good, "follows"),
         (false, false) => (Tone::Bad, "unreachable"),

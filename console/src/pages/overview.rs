@@ -1,7 +1,7 @@
 //! The first page: is all well, and if not, which disk fills, why, and what to do.
 
 use axum::extract::Query;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
 use plimsoll_advice::health::{Verdict, verdict};
 use plimsoll_advice::taken::taken;
@@ -25,6 +25,9 @@ use crate::visit::Visit;
 const EXPLAINED_MAX: usize = 4;
 
 pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
+    if !visit.sees_cluster() {
+        return Redirect::to("/topics").into_response();
+    }
     visit.show(page(&visit, &asked).await)
 }
 

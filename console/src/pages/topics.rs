@@ -31,12 +31,16 @@ use crate::text::{capital, count, counted, line};
 use crate::timeline::Subject;
 use crate::visit::Visit;
 
+/// The page of a topic up to this size counts its records.
+const COUNTED_BYTES_MAX: u64 = 1 << 20;
+
 const ORDERS: [(&str, &str); 3] = [("", "name"), ("size", "size"), ("growth", "growth")];
 
 pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
     let stock = visit.session.stock().await;
     let search = asked.search.trim().to_ascii_lowercase();
-    let is_wanted = |topic: &&Stocked| search.is_empty() || topic.name.to_ascii_lowercase().contains(&search);
+    let is_wanted =
+        |topic: &&Stocked| visit.sees(&topic.name) && topic.name.to_ascii_lowercase().contains(&search);
     let mut topics: Vec<&Stocked> = stock.topics.iter().filter(is_wanted).collect();
     match asked.sort.as_str() {
         "size" => topics.sort_by_key(|topic| Reverse(topic.disk_bytes)),
@@ -59,7 +63,7 @@ pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
             button { "Search" }
         }
         (warning("missing", &stock.missing))
-        @if stock.topics.is_empty() {
+        @if topics.is_empty() && search.is_empty() {
             p.dim id="none" { "There is no topic that you may see." }
         } @else {
             (table("topics", &columns, html! { @for topic in shown { (row(&visit, topic)) } }))
@@ -114,8 +118,11 @@ pub(crate) async fn one(visit: Visit, Query(asked): Query<Asked>) -> Response {
 
 async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     let (stock, name) = (visit.session.stock().await, asked.name.as_str());
-    let (topic, info) =
-        stock.topic(name).zip(stock.image.topic_by_name(name)).ok_or_else(Problem::no_topic)?;
+    let (topic, info) = stock
+        .topic(name)
+        .zip(stock.image.topic_by_name(name))
+        .filter(|_| visit.sees(name))
+        .ok_or_else(Problem::no_topic)?;
     let topic_id = TopicId::from_slice(&info.topic_id).map_err(|_| Problem::no_topic())?;
     let size_of = |it: &PartitionInfo| {
         stock.sizes.of(PartitionId { topic_id, index: it.index }, Some(SpuId(it.leader)))
@@ -123,7 +130,8 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     let (shown, pages) =
         paged(&info.partitions, &asked.page, |page| links::to("/topic", &[("name", name), ("page", page)]));
     let past = Past::ask(visit, Subject::Topic(topic_id), Resource::Topic(name), &asked.period);
-    let (groups, past) = tokio::join!(visit.session.consumers(topic_id), past);
+    let (groups, past, records) =
+        tokio::join!(visit.session.consumers(topic_id), past, records(visit, topic_id, topic));
     let held = held_notice(visit, info).await;
     let columns = ["Partition", "Leader", "Replicas", "In sync", "First offset", "Next offset", "Size"];
     let body = html! {
@@ -145,6 +153,9 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
             p.notice.plain id="protected" {
                 strong { "Protected topic." } " Nobody can delete it, trim it or lower its limits until its setting "
                 code { "protection" } " is off."
+                @if visit.may(Operation::Alter, Resource::Topic(name)) {
+                    " " a href=(links::to("/change/limit", &[("topic", name), ("protection", "off")])) { "Lift the protection\u{2026}" }
+                }
             }
         }
         (held)
@@ -152,7 +163,7 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
         dl.card.figures id="sizes" {
             (figure("Size and limit", against_limit(topic)))
             (figure("Readable back to", reads_back(topic, visit.now_ms())))
-            (figure("Records", if topic.is_known { count(topic.records) } else { UNKNOWN.to_owned() }))
+            (figure("Records", records))
             (figure("On all disks", html! { @if topic.is_known { (size(topic.disk_bytes)) } @else { (UNKNOWN) } }))
             @if let Some(bytes) = topic.remote_bytes { (figure("In the object store", size(bytes))) }
             (figure("Writes", rate(topic.fill_bytes_per_s)))
@@ -173,9 +184,20 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
                 (figure("replicas", topic.config.replicas))
                 @for (flag, value) in settings::all(&topic.config, info.named_groups()) { (figure(flag, value)) }
             }
+            p.dim { "The age of a record counts from its append, not from the time that its producer gave it." }
         }
     };
     Ok(Page::live(Section::Topics, name, body))
+}
+
+async fn records(visit: &Visit, id: TopicId, topic: &Stocked) -> String {
+    let Some(offsets) = topic.offsets else { return UNKNOWN.to_owned() };
+    let can_count = topic.bytes <= COUNTED_BYTES_MAX
+        && topic.down == 0
+        && visit.may_read(&topic.name)
+        && !is_internal(&topic.name);
+    let counted = if can_count { visit.session.count_records(id, topic).await } else { None };
+    counted.map_or_else(|| format!("at most {}", count(offsets)), count)
 }
 
 /// Names the group whose unread records fill the topic, or soon will.
