@@ -29,7 +29,9 @@ pub fn forecast(status: &ClusterStatusResponse) -> Forecast {
         let id = spu.info.as_ref().map_or(0, |info| info.spu_id);
         spu.volumes.iter().map(move |facts| ((id, words::hex(&facts.volume_id)), facts))
     });
-    volumes.map(|(volume, facts)| (volume, upcoming(facts).into_iter().map(coming).collect())).collect()
+    let can_move = volumes.clone().count() > 1;
+    let steps = |facts| upcoming(facts).into_iter().filter(|next| can_move || next.step != Step::Move);
+    volumes.map(|(volume, facts)| (volume, steps(facts).map(coming).collect())).collect()
 }
 
 fn coming(next: Next) -> Coming {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use plimsoll_client::{AdminError, Client, ListAlertsResponse};
 pub use plimsoll_health::{
-    CODES, Code, Finding, Incident, Member, Page, Severity, Verdict, incidents, obstacles, verdict,
+    CODES, Case, Code, Finding, Incident, Page, Picture, Severity, Subject, Verdict, findings, incidents,
+    verdict,
 };
-use plimsoll_health::{Picture, findings};
 use plimsoll_host::Host;
 
 use crate::lags::{self, Lag};

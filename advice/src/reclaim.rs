@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::cleaning::LogCleaning;
 use crate::holds::Held;
+use crate::words::counted;
 
 /// One volume of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,17 +154,14 @@ impl CompactedLog {
 impl Plan {
     /// Describes the records that a reclaim deletes.
     pub fn deletes(&self) -> String {
-        let records = self.logs.iter().map(|log| log.records).sum::<u64>();
-        let (bytes, segments) = (ByteSize(self.bytes), self.segments);
+        let records = counted(self.logs.iter().map(|log| log.records).sum::<u64>(), "record");
+        let (bytes, segments) = (ByteSize(self.bytes), counted(self.segments, "segment"));
         let replaced = match self.cleanable_bytes {
             0 => String::new(),
             bytes => format!(", and about {} of replaced records,", ByteSize(bytes)),
         };
         let cleanings: String = self.cleanings.iter().map(|log| format!("\n{}", log.line())).collect();
-        format!(
-            "{records} records, {bytes} in {segments} segments{replaced} on spu {} {}{cleanings}",
-            self.spu, self.volume
-        )
+        format!("{records}, {bytes} in {segments}{replaced} on spu {} {}{cleanings}", self.spu, self.volume)
     }
 
     pub fn new(

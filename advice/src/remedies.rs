@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use plimsoll_client::{Client, NodeError, OnPressure, TopicConfig, TopicId, TopicInfo};
-use plimsoll_health::held::HELPFUL_PART;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::settings::TopicSetting;
@@ -17,7 +16,9 @@ use crate::settings;
 use crate::typed::Typed;
 
 const TOPICS_MAX: usize = 2;
-/// A change must free one part in this many of the room that other programs leave on the volume.
+/// A change must free one part in this many of the room that is missing.
+const HELPFUL_PART: u64 = 10;
+/// If none is missing: of the room that other programs leave on the volume.
 const WORTH_PART: u64 = 200;
 /// The offered reclaim frees at most one part in this many.
 const RECLAIM_PART: u64 = 5;
@@ -63,12 +64,20 @@ impl Remedy {
     }
 }
 
+/// Advice that frees less than this is not given.
+pub fn worthwhile_bytes(state: &PlanReclaimResponse) -> u64 {
+    let bytes = match (state.recovery_missing_bytes, state.missing_bytes) {
+        (0, 0) => state.used_bytes.saturating_add(state.free_bytes) / WORTH_PART,
+        (0, missing) | (missing, _) => missing / HELPFUL_PART,
+    };
+    bytes.max(1)
+}
+
 /// The remedies for a volume. Those that change no topic come first.
 pub async fn find(client: &Client, volume: &Chosen) -> Result<Vec<Remedy>, NodeError> {
     let node = client.node(volume.spu);
     let state = node.plan_reclaim(volume.volume_id.clone(), 0).await?;
-    let worth = (state.used_bytes.saturating_add(state.free_bytes) / WORTH_PART).max(1);
-    let worth = worth.max(state.recovery_missing_bytes / HELPFUL_PART);
+    let worth = worthwhile_bytes(&state);
 
     let target_mib = state.free_bytes.saturating_add(state.capacity_bytes / RECLAIM_PART).div_ceil(MIB);
     let plan = node.plan_reclaim(volume.volume_id.clone(), target_mib.saturating_mul(MIB)).await?;

@@ -45,11 +45,10 @@ impl Saving {
 
     pub fn in_words(&self) -> String {
         format!(
-            "with compression, the {} of {} would take about {} (from a sample of {}); only new records get it; consumers must know the codec, and all common clients read gzip",
+            "with compression, the {} of {} would take about {}; only new records get it, and consumers must know the codec",
             ByteSize(self.bytes),
             self.topic,
-            ByteSize(self.compressed_bytes),
-            ByteSize(self.sampled_bytes)
+            ByteSize(self.compressed_bytes)
         )
     }
 }

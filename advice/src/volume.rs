@@ -235,7 +235,7 @@ pub fn why(volume: &Volume) -> String {
         parts.push("free space was not measured recently".to_owned());
     }
     if volume.replicas_damaged > 0 {
-        parts.push(format!("{} replicas damaged", volume.replicas_damaged));
+        parts.push(format!("{} damaged", words::counted(volume.replicas_damaged, "replica")));
     }
     if let Some(ms) = volume.drill_ms {
         parts.push(format!("DRILL for {} more", span(ms)));
@@ -244,22 +244,15 @@ pub fn why(volume: &Volume) -> String {
         let bytes = ByteSize(volume.borrowed_bytes);
         parts.push(format!("mark lowered by {bytes} for {} more", span(ms)));
     }
-    match (&volume.reason, volume.cause) {
-        (Some(reason), _) => parts.push(reason.clone()),
-        (None, Some(cause)) => parts.push(cause.to_owned()),
-        (None, None) => {}
-    }
-    parts.extend(volume.recovery.clone());
-    let short = matches!(volume.level, Some("reclaim" | "throttle" | "read-only"));
-    if let Some(bytes) =
-        volume.others_bytes.filter(|bytes| short && *bytes > volume.capacity_bytes / VolumeFacts::OTHERS_PART)
-    {
-        parts.push(format!("other files take {}", ByteSize(bytes)));
+    // The level says that a volume is full.
+    parts.extend(volume.recovery.clone().or_else(|| volume.reason.clone()));
+    if volume.cause == Some("inodes") {
+        parts.push("short of inodes".to_owned());
     }
     if let Some(ms) = volume.hold_ms {
         parts.push(format!("held {}.{} s more", ms / 1000, ms % 1000 / 100));
     }
-    if volume.volume_state != "writable" {
+    if volume.volume_state != "writable" && volume.recovery.is_none() {
         parts.push(format!("{} in the cluster", volume.volume_state));
     }
     if volume.unreserved {
@@ -320,9 +313,9 @@ mod tests {
             time_to_full_ms: Some(1),
             ..volume(0)
         };
-        assert_eq!(why(&full), "disk full: bytes, other files take 300B, write_offline in the cluster");
-        let ours = Volume { others_bytes: Some(3), ..full };
-        assert_eq!(why(&ours), "disk full: bytes, write_offline in the cluster");
+        assert_eq!(why(&full), "disk full: bytes, write_offline in the cluster");
+        let told = Volume { recovery: Some("takes records again with 3B more".to_owned()), ..full };
+        assert_eq!(why(&told), "takes records again with 3B more");
         let healthy = |age| {
             let volume_state = "writable";
             why(&Volume { heartbeat_age_ms: Some(age), volume_state, ..volume(150) })

@@ -42,6 +42,14 @@ pub struct Page {
     pub next: &'static str,
 }
 
+/// The sentences of a finding that the table of codes has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wording {
+    pub(crate) title: &'static str,
+    pub(crate) effect: &'static str,
+    pub(crate) way_out: &'static str,
+}
+
 impl Code {
     /// Returns the code with this name, in upper or lower case.
     pub fn named(name: &str) -> Option<Self> {
@@ -63,8 +71,9 @@ pub fn runbook(name: &str) -> String {
 }
 
 macro_rules! codes {
-    ($( $variant:ident $name:literal $severity:ident cause $cause:literal effect $effect:literal
-        remedy $remedy:literal next $next:literal $(follows [$($follows:ident),*])? alert $alert:expr; )*) => {
+    ($( $variant:ident $name:literal $severity:ident says $title:literal $short_effect:literal
+        cause $cause:literal effect $effect:literal remedy $remedy:literal next $way_out:literal $next:literal
+        $(follows [$($follows:ident),*])? alert $alert:expr; )*) => {
         /// A kind of problem.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Code { $($variant),* }
@@ -92,6 +101,12 @@ macro_rules! codes {
                         code: $name, severity: Severity::$severity, cause: $cause, effect: $effect,
                         remedy: $remedy, next: $next,
                     }),*
+                }
+            }
+
+            pub(crate) fn wording(self) -> Wording {
+                match self {
+                    $(Self::$variant => Wording { title: $title, effect: $short_effect, way_out: $way_out }),*
                 }
             }
 
@@ -140,8 +155,8 @@ mod tests {
             match code.alert() {
                 Alert::Own(alerting) => assert!(alerting.delay >= DELAY_MIN, "{code:?}"),
                 Alert::As(other) => assert!(other.alerting().is_some(), "{code:?}"),
-                // The watchdog stops without a quorum, and each volume of a stalled node has an alert.
-                Alert::None if matches!(code, Code::ControllerNoQuorum | Code::SpuStalled) => {}
+                // The watchdog stops without a quorum.
+                Alert::None if *code == Code::ControllerNoQuorum => {}
                 Alert::None => assert_eq!(code.page().severity, Severity::Note, "{code:?}"),
             }
         }

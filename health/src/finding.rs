@@ -1,21 +1,44 @@
-//! Findings, as people read them: one for each code, and consequences beneath their cause.
+//! Findings, as people read them: one for each code, and consequences behind their cause.
+//!
+//! ```text
+//! The disk of node 1 is full. Producers of orders are refused; consumers work.    title and effect, from the table of codes
+//! /data has 0B of 256MiB free. Other programs' files take 255.9MiB, ...           cause, from the rule
+//! Free 14MiB there, and producers go on by themselves. ...                        way out, from the rule or else the table
+//! ```
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use plimsoll_proto::group::OFFSETS_TOPIC;
 use serde::Serialize;
 
 use crate::causes::Causes;
-use crate::{Code, Severity, Subject};
+use crate::{Code, Severity, Subject, words};
+
+/// The findings that tell how clients fare, the worst first. Their effect stands for that of their cause.
+const FELT_BY_CLIENTS: [Code; 4] = [
+    Code::PartitionNoLeader,
+    Code::PartitionBelowMinInSync,
+    Code::PartitionRefuses,
+    Code::PartitionUnderReplicated,
+];
 
 /// A problem, with all nodes, volumes or partitions that have it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub code: &'static str,
     pub severity: Severity,
-    /// One line.
+    /// The problem in one sentence.
+    pub title: String,
+    /// Its effect on clients.
+    pub effect: String,
+    /// The figures of the first member.
+    pub cause: String,
+    /// The step that ends the problem of the first member.
+    pub way_out: String,
+    /// Title and cause.
     pub summary: String,
-    pub members: Vec<Member>,
+    pub members: Vec<Case>,
     /// Start of the oldest occurrence, in milliseconds since 1970.
     pub since_ms: Option<u64>,
     /// The command to type next.
@@ -28,12 +51,69 @@ pub struct Finding {
 
 /// A node, volume or partition that has the problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Member {
+pub struct Case {
     /// Name, such as "spu 1 /data" or "orders/3".
     pub name: String,
-    /// Details about this member.
+    /// The cause there, with its figures.
     pub detail: String,
+    pub way_out: String,
     pub since_ms: Option<u64>,
+    #[serde(skip)]
+    pub subject: Subject,
+    /// Its name in a sentence, such as "node 1" or "orders".
+    #[serde(skip)]
+    owner: String,
+    #[serde(skip)]
+    next: String,
+}
+
+impl Finding {
+    /// `None` without members.
+    fn new(code: Code, members: Vec<Case>) -> Option<Self> {
+        let first = members.first()?;
+        let mut seen = BTreeSet::new();
+        let owners = members.iter().map(|case| case.owner.as_str());
+        let owners: Vec<&str> = owners.filter(|owner| seen.insert(*owner)).collect();
+        let title = words::sentence(code.wording().title, &owners, members.len());
+        let cause = if owners.len() > 1 && !first.detail.contains(&first.owner) {
+            format!("{}: {}", first.owner, first.detail)
+        } else {
+            first.detail.clone()
+        };
+        Some(Self {
+            code: code.name(),
+            severity: code.page().severity,
+            summary: format!("{title} {cause}"),
+            title,
+            effect: words::sentence(code.wording().effect, &owners, owners.len()),
+            cause,
+            way_out: first.way_out.clone(),
+            next: first.next.clone(),
+            since_ms: members.iter().filter_map(|case| case.since_ms).min(),
+            members,
+            muted_until_ms: None,
+            caused_by: None,
+        })
+    }
+
+    /// The same finding for some of its members only, such as one disk. `None` if none of them has it.
+    pub fn about(&self, is_meant: impl Fn(&Case) -> bool) -> Option<Self> {
+        let members: Vec<Case> = self.members.iter().filter(|case| is_meant(case)).cloned().collect();
+        if members.len() == self.members.len() {
+            return Some(self.clone());
+        }
+        let part = Self::new(Code::named(self.code)?, members)?;
+        Some(Self { muted_until_ms: self.muted_until_ms, caused_by: self.caused_by, ..part })
+    }
+}
+
+/// A member of a finding, as a rule describes it. See [`Case`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) name: String,
+    /// One or two whole sentences.
+    pub(crate) detail: String,
+    pub(crate) since_ms: Option<u64>,
 }
 
 /// Overall health of the cluster.
@@ -64,9 +144,11 @@ pub struct Incident<'a> {
 }
 
 impl Incident<'_> {
-    /// The worst severity among its findings.
+    /// The worst severity among its findings. Muted ones count only if all are muted.
     pub fn severity(&self) -> Severity {
-        self.consequences.iter().map(|finding| finding.severity).fold(self.cause.severity, Ord::max)
+        let findings = self.consequences.iter().chain([&self.cause]);
+        let worst = findings.max_by_key(|finding| (finding.muted_until_ms.is_none(), finding.severity));
+        worst.unwrap_or(&self.cause).severity
     }
 
     /// True if none of its findings counts for the verdict.
@@ -75,7 +157,7 @@ impl Incident<'_> {
     }
 }
 
-/// Groups findings by their causes, the worst first. A finding whose cause is not among them stands alone.
+/// Groups findings by their causes, the worst first and the muted last. A finding whose cause is not among them stands alone.
 pub fn incidents<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Incident<'a>> {
     let findings: Vec<&Finding> = findings.into_iter().collect();
     let has_cause = |finding: &Finding| findings.iter().any(|cause| finding.caused_by == Some(cause.code));
@@ -85,7 +167,7 @@ pub fn incidents<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Inc
     };
     let mut incidents: Vec<Incident<'a>> =
         findings.iter().copied().filter(|finding| !has_cause(finding)).map(incident).collect();
-    incidents.sort_by_key(|incident| Reverse(incident.severity()));
+    incidents.sort_by_key(|incident| (incident.is_muted(), Reverse(incident.severity())));
     incidents
 }
 
@@ -101,7 +183,26 @@ pub(crate) struct Occurrence {
     /// The places that link it to its causes and consequences. At first only the subject.
     pub(crate) places: Vec<Subject>,
     pub(crate) member: Member,
+    /// Replaces the way out that the table of codes has. The next command follows if it ends with a colon.
+    pub(crate) way_out: Option<String>,
     names: Names,
+}
+
+impl Occurrence {
+    fn into_case(self) -> Case {
+        let Member { name, detail, since_ms } = self.member;
+        let topic = self.names.iter().find(|(word, _)| *word == "TOPIC").map(|(_, topic)| topic.as_str());
+        let owner = match (&self.subject, topic) {
+            (Subject::Node(spu) | Subject::Volume(spu, _), _) => format!("node {spu}"),
+            (Subject::Controller(id), _) => format!("controller {id}"),
+            (_, Some(OFFSETS_TOPIC)) => "consumer groups".to_owned(),
+            (_, topic) => topic.unwrap_or(&name).to_owned(),
+        };
+        let next = crate::typed::filled(self.code.page().next, &self.names);
+        let way_out = self.way_out.unwrap_or_else(|| self.code.wording().way_out.to_owned());
+        let way_out = if way_out.ends_with(':') { format!("{way_out} {next}") } else { way_out };
+        Case { name, detail, way_out, since_ms, subject: self.subject, owner, next }
+    }
 }
 
 /// Everything that the rules have found.
@@ -123,7 +224,14 @@ impl Occurrences {
         member: Member,
         names: Names,
     ) -> &mut Occurrence {
-        self.0.push(Occurrence { code, places: vec![subject.clone()], subject, member, names });
+        self.0.push(Occurrence {
+            code,
+            places: vec![subject.clone()],
+            subject,
+            member,
+            way_out: None,
+            names,
+        });
         self.0.last_mut().expect("one was just added")
     }
 
@@ -146,31 +254,29 @@ impl Occurrences {
         let deepest =
             |code| std::iter::successors(direct.get(&code), |cause| direct.get(cause)).last().copied();
         let of_code = |(code, members): (Code, Vec<(Option<Code>, Occurrence)>)| {
-            finding(code, deepest(code), members.into_iter().map(|(_, found)| found).collect())
+            let finding =
+                Finding::new(code, members.into_iter().map(|(_, found)| found.into_case()).collect())?;
+            Some(Finding { caused_by: deepest(code).map(Code::name), ..finding })
         };
-        let mut findings: Vec<Finding> = by_code.into_iter().map(of_code).collect();
+        let mut findings: Vec<Finding> = by_code.into_iter().filter_map(of_code).collect();
+        FELT_BY_CLIENTS.into_iter().rev().for_each(|code| lend_effect(code, &mut findings));
         findings.sort_by_key(|finding| Reverse(finding.severity));
         findings
     }
 }
 
-fn finding(code: Code, cause: Option<Code>, found: Vec<Occurrence>) -> Finding {
-    let page = code.page();
-    let next = crate::typed::filled(page.next, found.first().map_or(&[], |first| &first.names));
-    let members: Vec<Member> = found.into_iter().map(|found| found.member).collect();
-    Finding {
-        code: page.code,
-        severity: page.severity,
-        summary: members.first().map_or_else(String::new, |first| summary(first, members.len() - 1)),
-        since_ms: members.iter().filter_map(|member| member.since_ms).min(),
-        members,
-        next,
-        muted_until_ms: None,
-        caused_by: cause.map(Code::name),
+/// Gives the effect of a finding to its cause. People read only the cause.
+fn lend_effect(code: Code, findings: &mut [Finding]) {
+    let Some(felt) = findings.iter().find(|finding| finding.code == code.name()) else { return };
+    let effect = felt.effect.clone();
+    // The producers of such a topic are refused, whatever its partitions show.
+    let cause = felt.caused_by.filter(|cause| *cause != Code::TopicFillsDisk.name());
+    if let Some(cause) = findings.iter_mut().find(|finding| Some(finding.code) == cause) {
+        cause.effect = effect;
     }
 }
 
-/// One line for a member and a number of others.
+/// The reason of an alert: a member, and the number of others.
 pub(crate) fn summary(first: &Member, others: usize) -> String {
     match others {
         0 => format!("{}: {}", first.name, first.detail),

@@ -4,9 +4,6 @@ use plimsoll_host::config::ByteSize;
 use plimsoll_proto::v1::HeldSpace;
 use serde::Serialize;
 
-/// Advice is worth giving if it frees one part in this many of the room that is missing.
-pub const HELPFUL_PART: u64 = 100;
-
 /// The bytes of one topic that stay for one reason.
 #[derive(Debug, Serialize)]
 pub struct Held {

@@ -60,6 +60,38 @@ pub fn volume_state(state: VolumeState) -> &'static str {
     }
 }
 
+/// Such as "1 topic" and "2 topics".
+pub fn counted(number: impl TryInto<u64>, thing: &str) -> String {
+    match number.try_into().unwrap_or(u64::MAX) {
+        1 => format!("1 {thing}"),
+        number => format!("{number} {thing}s"),
+    }
+}
+
+/// Such as "a, b and c", or "a, b and 5 more".
+pub fn listed(names: &[&str]) -> String {
+    match names {
+        [] | [_] | [_, _] => names.join(" and "),
+        [first, second, third] => format!("{first}, {second} and {third}"),
+        [first, second, rest @ ..] => format!("{first}, {second} and {} more", rest.len()),
+    }
+}
+
+/// Fills a sentence of the table of codes. `{is|are}` follows the number of names, or `number` if the sentence has no `{}`.
+pub(crate) fn sentence(template: &str, names: &[&str], number: usize) -> String {
+    let is_one = if template.contains("{}") { names.len() == 1 } else { number == 1 };
+    let fill = |(at, part): (usize, &str)| match part.split_once('|') {
+        _ if at % 2 == 0 => part.to_owned(),
+        Some((one, several)) => if is_one { one } else { several }.to_owned(),
+        None => listed(names),
+    };
+    let mut sentence: String = template.split(['{', '}']).enumerate().map(fill).collect();
+    if let Some(first) = sentence.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    sentence
+}
+
 /// Formats a length of time for people, in its largest unit and the next one.
 pub fn span(ms: u64) -> String {
     let s = ms / 1000;
@@ -69,6 +101,13 @@ pub fn span(ms: u64) -> String {
         3600..172_800 => format!("{} h {} min", s / 3600, s % 3600 / 60),
         _ => format!("{} d {} h", s / 86_400, s % 86_400 / 3600),
     }
+}
+
+/// The text with a capital first letter and a full stop. For clauses that begin with a plain word.
+pub(crate) fn stated(clause: &str) -> String {
+    let mut letters = clause.chars();
+    let first = letters.next().map(|first| first.to_ascii_uppercase());
+    first.into_iter().chain(letters).chain(['.']).collect()
 }
 
 /// Formats bytes with their sign, for sizes that grow and shrink.
@@ -120,11 +159,7 @@ pub fn prospect(cleanable_bytes: u64, wait: CleaningWait) -> String {
 
 /// Tells which replicas of a node fit nowhere.
 pub fn shortfall(shortfall: &Shortfall) -> String {
-    let replicas = if shortfall.replicas == 1 {
-        "1 replica".to_owned()
-    } else {
-        format!("{} replicas", shortfall.replicas)
-    };
+    let replicas = counted(shortfall.replicas, "replica");
     let work = if shortfall.cause() == MoveCause::Rebuild { "rebuild" } else { "drain" };
     let room = match (ByteSize::at_least(shortfall.missing_bytes), shortfall.missing_where.as_str()) {
         (ByteSize(0), _) => "`plimsoll partition moves` tells why".to_owned(),
@@ -158,6 +193,6 @@ pub fn letter_delay(waiting: &WaitingLetters) -> String {
     };
     match waiting.stopped_partitions {
         0 => why.to_owned(),
-        stopped => format!("{why}; {stopped} partitions deliver no records meanwhile"),
+        stopped => format!("{why}; meanwhile the queue has stopped in {}", counted(stopped, "partition")),
     }
 }

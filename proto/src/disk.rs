@@ -58,8 +58,6 @@ impl v1::DamagedReplica {
 }
 
 impl v1::VolumeFacts {
-    /// Other files are worth naming if they take more than this part of a volume.
-    pub const OTHERS_PART: u64 = 4;
     /// Largest number of unopened replicas that a volume names.
     pub const UNOPENED_MAX: usize = 16;
 

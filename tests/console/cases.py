@@ -82,8 +82,7 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
 
     page.new_tab()
     page.open(rig.volume_page(spu))
-    page.wait("#obstacles", "are within the limits of their topic: lower its retention")
-    assert "clicks" in page.text("#obstacles") and page.text("#by-growth td").startswith("clicks")
+    assert page.text("#by-growth td").startswith("clicks")
 
     def figures_are_equal() -> bool:
         disk = rig.json(f"disk --spu {spu}")

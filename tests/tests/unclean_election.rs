@@ -239,7 +239,7 @@ async fn a_node_that_is_set_back_costs_nobody_else_a_record_and_what_it_lacks_ca
     let member = &told["members"][0];
     assert_eq!(member["name"], format!("t/0 on spu {keeper}"), "{told}");
     let why =
-        format!("leader spu {set_back} would truncate it to offset 5, but all records below 8 are committed");
+        format!("node {set_back}, would truncate it to offset 5, but all records below 8 are committed");
     assert!(member["detail"].as_str().is_some_and(|detail| detail.contains(&why)), "{told}");
 
     // The finding names the next command, which shows the cost in a dry run. With `--unclean`, the records

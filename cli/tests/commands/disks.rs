@@ -62,7 +62,8 @@ fn a_full_disk_tells_everywhere_what_is_missing_and_the_offered_borrow_ends_the_
     }
     borrow("0");
     cluster.wait(&["disk"], |disks| level(disks) == "read-only");
-    cluster.wait(&["cluster", "health"], |health| health.to_string().contains("takes records again with"));
+    cluster
+        .wait(&["cluster", "health"], |health| health.to_string().contains("producers go on by themselves"));
 
     let write = || cluster.produce(&["t", "--on-full", "fail"], b"x\n");
     let plan = cluster.ask(&["disk", "plan"]).1;

@@ -91,7 +91,7 @@ fn a_topic_at_its_limit_waits_for_a_dead_consumer_and_names_it() {
     assert_eq!(shop.figures("t", "log_start"), [0]);
     assert!(shop.figures("t", "bytes")[0] < 2 * MIB + MIB / 4);
     shop.until_health(|said| said.contains("TOPIC_FULL") && said.contains("group billing"));
-    shop.browser.until("/topic?name=t", "Refuses its producers").has(200, &["group billing"]);
+    shop.browser.until("/topic?name=t", "Unread records take").has(200, &["group billing"]);
     shop.write("other", 10);
     shop.must("group reset search --topic t --to latest");
 

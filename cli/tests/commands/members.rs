@@ -112,8 +112,8 @@ fn members_come_and_go_without_a_false_word() {
     let [first, second] = free_addresses();
     let cut_off = numbered([&first, &second, &cluster.controllers[2]]);
     let _forgetful = cluster.controller_among(3, &cut_off, "--join");
-    let health = cluster.wait("cluster health", 10, "CONTROLLER_FAILED");
+    let health = cluster.wait("cluster health", 10, "takes no part");
     assert!(health.contains("the data directory is an older copy or was replaced"), "{health}");
-    assert!(health.contains("next:   plimsoll controller remove 3 --dry-run"), "{health}");
+    assert!(health.contains("plimsoll controller remove 3 --dry-run"), "{health}");
     assert!(cluster.ask("controller list").1.contains("failed"));
 }

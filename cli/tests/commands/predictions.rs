@@ -191,7 +191,7 @@ async fn a_partition_that_is_down_is_named_and_fails_no_listing() {
     world.json("topic create t --partitions 3 --replicas 1");
     world.json("group reset g --topic t --to earliest");
     world.0.spu(3).kill();
-    world.until("cluster health", |health| health.to_string().contains("its replica on spu 3 is down"));
+    world.until("cluster health", |health| health.to_string().contains("waits for its replica on node 3"));
     assert_eq!(world.json("partition list t --broken")["partitions"].as_array().unwrap().len(), 1);
     assert_eq!(world.json("group describe g")["partitions_unknown"], 1);
     assert_eq!(world.json("topic alter t --retention 1h --dry-run")["loss"]["partitions_unknown"], 1);

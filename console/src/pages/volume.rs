@@ -6,16 +6,13 @@ use std::sync::Arc;
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
-use plimsoll_advice::health::obstacles;
 use plimsoll_advice::reclaim::Chosen;
 use plimsoll_advice::remedies::{self, Measure, Remedy};
 use plimsoll_advice::savings::{self, Saving};
 use plimsoll_advice::taken::{Taken, taken};
 use plimsoll_advice::volume::{Volume, why};
 use plimsoll_advice::words::{hex, span};
-use plimsoll_client::{
-    Client, FreeSpace, MetadataImage, NodeError, Operation, SpuId, TopicInfo, VolumeFacts,
-};
+use plimsoll_client::{Client, FreeSpace, MetadataImage, NodeError, Operation, SpuId};
 use plimsoll_host::Host;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::group::is_internal;
@@ -48,11 +45,10 @@ pub(crate) struct Detail {
     history: Answer<Vec<FreeSpace>>,
     remedies: Answer<Vec<Remedy>>,
     savings: Vec<Saving>,
-    obstacles: String,
 }
 
 impl Detail {
-    async fn ask(client: Client, host: Host, volume: Chosen, facts: VolumeFacts) -> Self {
+    async fn ask(client: Client, host: Host, volume: Chosen) -> Self {
         let (node, id) = (client.node(volume.spu), &volume.volume_id);
         let history = in_time(host.clone(), node.free_space(id.clone()));
         let savings = in_time(host.clone(), async {
@@ -61,14 +57,7 @@ impl Detail {
         });
         let remedies = in_time(host, remedies::find(&client, &volume));
         let (history, savings, remedies) = tokio::join!(history, savings, remedies);
-        let topics: Vec<TopicInfo> = client.metadata().topics.values().cloned().collect();
-        let is_short = facts.level() > plimsoll_client::DiskLevel::Normal;
-        Self {
-            history,
-            remedies,
-            savings: savings.unwrap_or_default(),
-            obstacles: if is_short { obstacles(&topics, volume.spu.0, &facts) } else { String::new() },
-        }
+        Self { history, remedies, savings: savings.unwrap_or_default() }
     }
 }
 
@@ -87,15 +76,10 @@ pub(crate) async fn show(visit: Visit, Query(asked): Query<VolumeQuery>) -> Resp
     visit.show(page(&visit, &asked).await)
 }
 
-async fn detail(visit: &Visit, figures: &Figures, asked: &VolumeQuery) -> Answer<Arc<Detail>> {
+async fn detail(visit: &Visit, asked: &VolumeQuery) -> Answer<Arc<Detail>> {
     let session = &visit.session;
     let volume = chosen(&session.client.metadata(), asked.spu, &asked.id)?;
-    let facts =
-        figures.status.spus.iter().flat_map(|spu| &spu.volumes).find(|it| it.volume_id == volume.volume_id);
-    let facts = facts
-        .cloned()
-        .unwrap_or_else(|| VolumeFacts { volume_id: volume.volume_id.clone(), ..Default::default() });
-    let ask = Box::pin(Detail::ask(session.client.clone(), session.host.clone(), volume, facts));
+    let ask = Box::pin(Detail::ask(session.client.clone(), session.host.clone(), volume));
     Ok(session.volumes.get(&asked.id, |_| ask).await)
 }
 
@@ -106,7 +90,7 @@ async fn page(visit: &Visit, asked: &VolumeQuery) -> Answer<Page> {
         .iter()
         .find(|it| it.spu == asked.spu && it.volume_id == asked.id)
         .ok_or_else(unknown)?;
-    let (detail, stock) = tokio::join!(detail(visit, figures, asked), visit.session.stock());
+    let (detail, stock) = tokio::join!(detail(visit, asked), visit.session.stock());
     let (detail, is_old, name) = (detail?, visit.look.is_old(volume), disk::name(volume));
     let topics = taken(&stock.sizes, std::slice::from_ref(volume), &stock.image);
     let own: Vec<_> =
@@ -224,16 +208,6 @@ fn room(visit: &Visit, volume: &Volume, detail: &Detail) -> Markup {
                     @if visit.may(Operation::Alter, Resource::Topic(&saving.topic)) {
                         a href=(links::to("/change/limit", &[("topic", &saving.topic), ("compression", "gzip")])) { "Compress\u{2026}" }
                     }
-                }
-            }
-            @if let Some(reasons) = detail.obstacles.strip_prefix("; ") {
-                div id="obstacles" {
-                    h3 {
-                        "What blocks reclaim"
-                        @if volume.reclaim_missing_bytes > 0 { " (" (size(volume.reclaim_missing_bytes)) " missing)" }
-                    }
-                    p { "A topic keeps its records until they pass its limits, unless it allows trimming." }
-                    ul { @for reason in reasons.split("; ") { li { (line(reason)) } } }
                 }
             }
         }

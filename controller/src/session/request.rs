@@ -232,6 +232,7 @@ fn names_topics_well(volume: &v1::VolumeFacts) -> bool {
     volume.growth.len() <= v1::VolumeFacts::GROWTH_MAX
         && volume.clients.len() <= v1::VolumeFacts::RUNAWAYS_MAX
         && volume.runaways.iter().all(|runaway| is_line(&runaway.reason))
+        && volume.grower.iter().all(|grower| [0, 16].contains(&grower.topic_id.len()))
         && topic_ids.all(|topic_id| topic_id.len() == 16)
         && volume.clients.iter().all(|named| is_short(named) && named.clients.iter().all(is_line))
 }

@@ -8,7 +8,7 @@ use crate::finding::{Member, Occurrences};
 
 pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     if picture.status.enforcement() == Enforcement::Audit {
-        let detail = "in the audit mode, so permissions protect nothing".to_owned();
+        let detail = "The cluster is in the audit mode.".to_owned();
         found.add(
             Code::NotEnforced,
             Member { name: "the cluster".to_owned(), detail, since_ms: None },

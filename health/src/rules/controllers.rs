@@ -5,7 +5,7 @@ use plimsoll_proto::v1::{ClusterStatusResponse, ControllerStatus};
 use super::nodes::wrong_clock;
 use super::{Picture, process};
 use crate::finding::{Member, Occurrences};
-use crate::{Code, Subject};
+use crate::{Code, Subject, words};
 
 pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     let status = picture.status;
@@ -13,11 +13,12 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     if status.leader == 0 || status.no_quorum {
         let all = status.controllers.len();
         let name = format!("{all} controllers");
-        found.add(Code::ControllerNoQuorum, member(name, "none of them leads"), Vec::new());
+        let detail = format!("A leader needs {} of {}.", all / 2 + 1, words::counted(all, "controller"));
+        found.add(Code::ControllerNoQuorum, member(name, &detail), Vec::new());
     }
     let percent = status.metadata_bytes.saturating_mul(100).checked_div(status.metadata_bytes_max);
     if let Some(percent) = percent.filter(|percent| *percent >= 90) {
-        let detail = format!("takes {percent} % of its room");
+        let detail = format!("It takes {percent} % of its room.");
         found.add(Code::MetadataNearFull, member("the metadata".to_owned(), &detail), Vec::new());
     }
     for controller in &status.controllers {
@@ -25,29 +26,29 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
         let subject = Subject::Controller(controller.controller_id);
         // Without a leader it is not known which controllers are reachable.
         if !controller.failure.is_empty() {
-            let names = vec![("ID", controller.controller_id.to_string())];
-            found.add_at(
-                subject.clone(),
-                Code::ControllerFailed,
-                member(name.clone(), &controller.failure),
-                names,
-            );
+            let member =
+                member(name.clone(), &format!("It runs, but takes no part: {}.", controller.failure));
+            found.add_at(subject.clone(), Code::ControllerDown, member, Vec::new()).way_out = Some(format!(
+                "Repair its disk, and start it again. If its data is lost, replace it, or remove it: plimsoll controller remove {} --dry-run",
+                controller.controller_id
+            ));
         } else if !controller.reachable && status.leader != 0 {
             found.add_at(
                 subject.clone(),
                 Code::ControllerDown,
-                member(name.clone(), "unreachable"),
+                member(name.clone(), &format!("It does not answer at {}.", controller.address)),
                 Vec::new(),
             );
         }
         // The last report of a silent controller says nothing about its present state.
         if controller.disk_full && controller.reachable {
-            found.add_at(
-                subject.clone(),
-                Code::ControllerDisk,
-                member(name.clone(), "its disk has too little room"),
-                Vec::new(),
-            );
+            let member = member(name.clone(), "The controller has too little room for new metadata.");
+            let full = found.add_at(subject.clone(), Code::ControllerDisk, member, Vec::new());
+            // `plimsoll standalone` keeps its controller on the volume of its node.
+            let shared = picture.volumes().find(|(_, facts)| facts.is_beside_controller());
+            if let Some((spu, facts)) = shared.filter(|_| status.controllers.len() == 1) {
+                full.places = vec![Subject::of_volume(spu, facts)];
+            }
         }
         process::look(&subject, &name, controller.process.as_ref(), found);
         let answered = controller.controller_id == status.answered_by;

@@ -8,16 +8,20 @@ use plimsoll_proto::v1::{MendingStop, SpuState, VolumeFacts};
 use super::Picture;
 use super::hidden::partition;
 use crate::finding::{Member, Occurrences};
+use crate::words::counted;
 use crate::{Code, Subject};
 
 /// A follower that has more than its restarted leader normally leads within this time. That is no fault.
 const TAKEOVER_MS: u64 = 5_000;
 
+pub(super) const UNOPENED_WAY_OUT: &str =
+    "Remove the cause of that error on the node. It then opens the files by itself.";
+
 /// Replicas that the node counts and does not name.
-fn more(spu: u32, facts: &VolumeFacts, more: u32, are: &str) -> Member {
+fn more(spu: u32, facts: &VolumeFacts, more: String, state: &str) -> Member {
     Member {
         name: format!("spu {spu} {}", facts.path),
-        detail: format!("{more} more are {are}"),
+        detail: format!("{} has {more} {state}.", facts.path),
         since_ms: None,
     }
 }
@@ -34,7 +38,7 @@ pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
             "that leader has restarted, and later records may be committed".to_owned()
         };
         let detail = format!(
-            "stopped in epoch {}: leader spu {} would truncate it to offset {}, but {why}",
+            "{partition} has stopped in epoch {}: its leader, node {}, would truncate it to offset {}, but {why}.",
             stopped.leader_epoch, stopped.leader, stopped.cut_to
         );
         let since_ms = Some(picture.now_ms.saturating_sub(stopped.stopped_ms));
@@ -48,7 +52,7 @@ pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
     }
     let named = saturate::<u32>(facts.stopped_replicas.len());
     if facts.replicas_stopped > named {
-        let member = more(spu, facts, facts.replicas_stopped - named, "stopped");
+        let member = more(spu, facts, counted(facts.replicas_stopped - named, "more replica"), "stopped");
         found.add_at(
             Subject::of_volume(spu, facts),
             Code::ReplicaStopped,
@@ -64,9 +68,10 @@ pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
     let mut unnamed = facts.records_set_aside;
     for kept in &facts.set_aside {
         let partition = partition(picture, &kept.topic_id, kept.partition);
-        let name = format!("{} on spu {spu}", partition.as_deref().unwrap_or("a deleted topic"));
+        let partition = partition.as_deref().unwrap_or("a deleted topic");
+        let name = format!("{partition} on spu {spu}");
         let directory = format!("{}/{}", facts.path, kept.directory);
-        let detail = format!("offsets {} to {} are in {directory}", kept.from, kept.to);
+        let detail = format!("The offsets {} to {} of {partition} are in {directory}.", kept.from, kept.to);
         unnamed = unnamed.saturating_sub(kept.to.saturating_sub(kept.from));
         found.add_at(
             Subject::of_volume(spu, facts),
@@ -76,7 +81,7 @@ pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
         );
     }
     if unnamed > 0 {
-        let member = more(spu, facts, saturate::<u32>(unnamed), "set aside");
+        let member = more(spu, facts, counted(unnamed, "more record"), "set aside");
         found.add_at(Subject::of_volume(spu, facts), Code::RecordsSetAside, member, Vec::new());
     }
 }
@@ -86,34 +91,32 @@ pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
     let names = || vec![("SPU", spu.to_string())];
     for replica in facts.damaged_replicas.iter().filter(|replica| replica.lacks_records() && !replica.lost) {
         let Some(partition) = partition(picture, &replica.topic_id, replica.partition) else { continue };
-        let (code, why) = match replica.stop() {
-            MendingStop::Unspecified => (Code::ReplicaRepair, "other replicas supply them"),
-            MendingStop::NoAnswer => (Code::ReplicaDamaged, "a replica that may have them does not answer"),
-            MendingStop::NoRoom => (Code::ReplicaDamaged, "its disk has no room for them"),
-            MendingStop::Refused => (
-                Code::ReplicaDamaged,
-                "the records of other replicas can't be written there; the log of the node says why",
-            ),
+        let why = match replica.stop() {
+            MendingStop::Unspecified => "other replicas supply them",
+            MendingStop::NoAnswer => "a replica that may have them does not answer",
+            MendingStop::NoRoom => "its disk has no room for them",
+            MendingStop::Refused => {
+                "the records of other replicas can't be written there; the log of the node says why"
+            }
         };
-        let (lacking, from, to) = (replica.lacking_records, replica.from, replica.to);
-        let detail = format!("lacks {lacking} records, offsets {from} to {to} first: {why}");
+        let (lacking, from, to) = (counted(replica.lacking_records, "record"), replica.from, replica.to);
+        let detail = format!("{partition} lacks {lacking}, offsets {from} to {to} first: {why}.");
         let since_ms = Some(picture.now_ms.saturating_sub(replica.damaged_ms));
-        found.add_at(
-            Subject::of_volume(spu, facts),
-            code,
-            Member { name: format!("{partition} on spu {spu}"), detail, since_ms },
-            names(),
-        );
+        let member = Member { name: format!("{partition} on spu {spu}"), detail, since_ms };
+        let is_repaired = replica.stop() == MendingStop::Unspecified;
+        found.add_at(Subject::of_volume(spu, facts), Code::ReplicaDamaged, member, names()).way_out =
+            is_repaired.then(|| "Wait. If the disk damages records again, replace it.".to_owned());
     }
     for replica in &facts.unopened {
         let Some(partition) = partition(picture, &replica.topic_id, replica.partition) else { continue };
-        let detail = format!("can't be opened: {}", replica.why);
+        let detail = format!("{partition} can't be opened: {}.", replica.why);
         let member = Member { name: format!("{partition} on spu {spu}"), detail, since_ms: None };
-        found.add_at(Subject::of_volume(spu, facts), Code::ReplicaDamaged, member, names());
+        found.add_at(Subject::of_volume(spu, facts), Code::ReplicaDamaged, member, names()).way_out =
+            Some(UNOPENED_WAY_OUT.to_owned());
     }
     let named = saturate::<u32>(facts.damaged_replicas.len());
     if facts.replicas_damaged > named {
-        let member = more(spu, facts, facts.replicas_damaged - named, "damaged");
+        let member = more(spu, facts, counted(facts.replicas_damaged - named, "more replica"), "damaged");
         found.add_at(Subject::of_volume(spu, facts), Code::ReplicaDamaged, member, names());
     }
 }
@@ -133,16 +136,18 @@ pub(super) fn lost(picture: &Picture<'_>, found: &mut Occurrences) {
         *since = since_ms.min(*since);
     }
     let holes = ranges.into_iter().map(|((name, from, to), since_ms)| {
-        (name, format!("no replica has offsets {from} to {to}"), since_ms)
+        let detail = format!("No replica of {name} has offsets {from} to {to}.");
+        (name, detail, since_ms)
     });
     let ends = picture.status.losses.iter().filter_map(|event| {
         // The reason of an election names only the step that led to it.
         let election = if event.to.is_empty() { "" } else { "after an unclean election: " };
+        let name = partition(picture, &event.topic_id, event.partition)?;
         let detail = format!(
-            "spu {} may lack the last acknowledged records ({election}{}); this finding ends after 24 hours",
+            "{name} on node {} may lack the last acknowledged records ({election}{}). This finding ends after 24 hours.",
             event.spu_id, event.reason
         );
-        Some((partition(picture, &event.topic_id, event.partition)?, detail, event.time_ms))
+        Some((name, detail, event.time_ms))
     });
     for (name, detail, since_ms) in holes.chain(ends) {
         let topic = name.rsplit_once('/').map_or_else(String::new, |(topic, _)| topic.to_owned());

@@ -61,7 +61,8 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     ] {
         if all > visible {
             let name = "topics that you may not see".to_owned();
-            let detail = format!("{fault} in {} of their partitions", all - visible);
+            let detail =
+                format!("Topics that you may not see have {fault} in {} of their partitions.", all - visible);
             found.add(code, Member { name, detail, since_ms: None }, Vec::new());
         }
     }

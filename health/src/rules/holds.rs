@@ -6,32 +6,20 @@ use bytes::Bytes;
 use plimsoll_proto::hold::{because, written_by};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{
-    DiskLevel, ReplicaAssignment, RunawayTopic, SpaceHold, SpuState, TopicClients, TopicInfo, VolumeFacts,
+    ReplicaAssignment, RunawayTopic, SpaceHold, SpuState, TopicClients, TopicInfo, VolumeFacts,
 };
 
 use super::Picture;
 use crate::finding::{Member, Occurrences};
-use crate::held::{HELPFUL_PART, Held};
 use crate::words;
 use crate::{Code, Subject};
 
-/// Number of holds that a finding names.
+/// Number of topics that a finding names.
 const NAMED_MAX: usize = 3;
 
-fn name(topics: &[TopicInfo], topic_id: &[u8]) -> String {
+pub(super) fn name(topics: &[TopicInfo], topic_id: &[u8]) -> String {
     let topic = topics.iter().find(|topic| topic.topic_id == topic_id);
     topic.map_or_else(|| words::unlisted(topic_id), |topic| topic.name.clone())
-}
-
-/// Returns the end of a finding's detail: the largest holds, each after a semicolon.
-pub(super) fn obstacle(topics: &[TopicInfo], facts: &VolumeFacts) -> String {
-    let missing_bytes = match facts.level() {
-        DiskLevel::ReadOnly => facts.read_only_exit_bytes.saturating_sub(facts.free_bytes),
-        _ => facts.reclaim_missing_bytes,
-    };
-    let helpful = facts.holds.iter().filter(|held| held.bytes >= missing_bytes / HELPFUL_PART);
-    let held = helpful.take(NAMED_MAX).map(|held| Held::new(name(topics, &held.topic_id), held));
-    held.map(|held| format!("; {}", held.line())).collect()
 }
 
 fn clients(picture: &Picture<'_>, topic_id: &[u8]) -> Vec<String> {
@@ -59,7 +47,7 @@ pub(super) fn taken_elsewhere(picture: &Picture<'_>, facts: &VolumeFacts) -> Str
         facts.runaways.iter().filter(|runaway| !producers_are_refused(picture, &runaway.topic_id));
     let describe = |runaway: &RunawayTopic| {
         format!(
-            "; only other replicas take the records of topic {}{}{}",
+            " Only other replicas take the records of topic {}{}{}.",
             name(picture.topics, &runaway.topic_id),
             because(&runaway.reason),
             written_by(&clients(picture, &runaway.topic_id))
@@ -84,24 +72,22 @@ pub(super) fn runaways(picture: &Picture<'_>, found: &mut Occurrences) {
         let Some((spu, facts, reason)) = places.first() else { continue };
         let more = match places.len() - 1 {
             0 => String::new(),
-            1 => " and 1 more volume".to_owned(),
-            more => format!(" and {more} more volumes"),
+            more => format!(" and {}", words::counted(more, "more disk")),
         };
-        let hold = facts.holds.iter().find(|held| held.topic_id == topic_id).map(|held| held.hold());
-        let hold = hold.unwrap_or(SpaceHold::Retention);
-        let detail = format!(
-            "refused on spu {spu} {}{more}{}; its records {}: {}{}",
-            facts.path,
-            because(reason),
-            hold.in_words(),
-            hold.release(),
-            written_by(&clients(picture, topic_id))
-        );
         let name = name(picture.topics, topic_id);
-        let names = vec![("TOPIC", name.clone())];
+        let writers = written_by(&clients(picture, topic_id));
+        let detail =
+            format!("It is refused on {} of node {spu}{more}{}{writers}.", facts.path, because(reason));
+        let hold = facts.holds.iter().find(|held| held.topic_id == topic_id).map(|held| held.hold());
+        let way_out = hold.filter(|hold| *hold != SpaceHold::Retention);
+        let way_out = way_out
+            .map(|hold| format!("Its records {}: {}. Or free that room.", hold.in_words(), hold.release()));
+        let names = vec![("TOPIC", name.clone()), ("SPU", spu.to_string())];
         let subject = Subject::Topic(name.clone());
         let member = Member { name, detail, since_ms: None };
-        found.add_at(subject, Code::TopicFillsDisk, member, names).places = filled_by(picture, topic_id);
+        let refusal = found.add_at(subject, Code::TopicFillsDisk, member, names);
+        refusal.places = filled_by(picture, topic_id);
+        refusal.way_out = way_out;
     }
 }
 

@@ -32,15 +32,12 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
 }
 
 fn detail(held: &HeldTopic) -> String {
-    let refuses = match (held.is_full, held.unread_bytes >= held.limit_bytes) {
-        (true, true) => "refuses its producers; ",
-        (true, false) => "has refused its producers in the last 30 s; ",
-        (false, _) => "",
-    };
+    let was_full = held.is_full && held.unread_bytes < held.limit_bytes;
+    let lately = if was_full { " It has refused its producers in the last 30 s." } else { "" };
     let part = held.partition.map_or_else(String::new, |index| format!(" in partition {index}"));
     let group = if held.group.is_empty() { "a group".to_owned() } else { format!("group {}", held.group) };
     format!(
-        "{refuses}unread records take {} of its limit of {}{part}; {}",
+        "Unread records take {} of its limit of {}{part}; {}.{lately}",
         ByteSize(held.unread_bytes),
         ByteSize(held.limit_bytes),
         held.holder().in_words(&group)

@@ -5,6 +5,7 @@ mod compaction;
 mod controllers;
 mod copies;
 mod few_copies;
+mod filling;
 mod headroom;
 mod hidden;
 mod holds;
@@ -23,7 +24,6 @@ mod recovery;
 #[cfg(test)]
 mod tests;
 mod transactions;
-mod trimming;
 mod users;
 mod volumes;
 
@@ -33,7 +33,6 @@ pub use controllers::take_own_answer;
 use plimsoll_proto::v1::{
     AlertReceiver, ClusterEvent, ClusterStatusResponse, SpuState, SpuStatus, TopicInfo, VolumeFacts,
 };
-pub use volumes::obstacles;
 
 use crate::Subject;
 use crate::finding::{Finding, Occurrences};
@@ -84,12 +83,12 @@ pub(crate) fn occurrences(picture: &Picture<'_>) -> Occurrences {
     controllers::look(picture, &mut found);
     mirror::look(picture, &mut found);
     recovery::look(picture, &mut found);
+    copies::lost(picture, &mut found);
     object_store::look_at_content(picture, &mut found);
     picture.status.spus.iter().for_each(|spu| look_at_node(picture, spu, &mut found));
     object_store::unread_objects(picture, &mut found);
     holds::runaways(picture, &mut found);
     kept::look(picture, &mut found);
-    copies::lost(picture, &mut found);
     partitions::look(picture, &mut found);
     hidden::look(picture, &mut found);
     few_copies::look(picture, &mut found);
@@ -116,7 +115,6 @@ fn look_at_node(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrences)
             copies::damaged(picture, info.spu_id, facts, found);
             copies::set_aside(picture, info.spu_id, facts, found);
             offsets::look(info.spu_id, facts, found);
-            compaction::held(picture, facts, found);
             compaction::stopped(picture, info.spu_id, facts, found);
             transactions::undecided(picture, info.spu_id, facts, found);
             transactions::look(picture, facts, found);

@@ -7,14 +7,14 @@ use plimsoll_proto::v1::{MoveCause, Shortfall, SpuDuty};
 use super::Picture;
 use super::hidden::partition;
 use crate::finding::{Member, Occurrences};
-use crate::words::shortfall;
+use crate::words::{counted, shortfall, stated};
 use crate::{Code, Subject};
 
 pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     let Some(moves) = &picture.status.moves else { return };
     for stalled in &moves.stalled {
         let Some(name) = partition(picture, &stalled.topic_id, stalled.partition) else { continue };
-        let detail = stalled.obstacle.clone();
+        let detail = format!("The move of {name} waits: {}.", stalled.obstacle);
         let since_ms = Some(picture.now_ms.saturating_sub(stalled.stalled_ms));
         found.add(Code::MoveStalled, Member { name, detail, since_ms }, Vec::new());
     }
@@ -22,12 +22,15 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     let is_finding =
         |lacking: &&Shortfall| lacking.missing_bytes > 0 || lacking.cause() == MoveCause::Rebuild;
     for lacking in moves.shortfalls.iter().filter(is_finding) {
-        let member =
-            Member { name: format!("spu {}", lacking.spu_id), detail: shortfall(lacking), since_ms: None };
+        let member = Member {
+            name: format!("spu {}", lacking.spu_id),
+            detail: stated(&shortfall(lacking)),
+            since_ms: None,
+        };
         found.add_at(Subject::Node(lacking.spu_id), Code::NoRoomToMove, member, Vec::new());
     }
     if moves.is_paused {
-        let detail = format!("automatic moves are paused; {} wait", moves.planned);
+        let detail = format!("The pause holds back {}.", counted(moves.planned, "move"));
         found.add(
             Code::MovesPaused,
             Member { name: "cluster".to_owned(), detail, since_ms: None },
@@ -53,18 +56,20 @@ pub(super) fn racks(picture: &Picture<'_>, found: &mut Occurrences) {
             if let Some((rack, _)) =
                 racks.fold(None, |shared, rack| if used.insert(*rack) { shared } else { Some(*rack) })
             {
-                let code = if serving.is_subset(&used) { Code::FewRacks } else { Code::RackShared };
+                let code = if serving.is_subset(&used) { Code::TopicFewCopies } else { Code::RackShared };
                 sharing.entry(code).or_insert((0, info.index, rack)).0 += 1;
             }
         }
         for (code, (count, first, rack)) in sharing {
-            let more = if count > 1 {
-                format!(", and {} more partitions share a rack", count - 1)
-            } else {
-                String::new()
+            let more = match count - 1 {
+                0 => String::new(),
+                more => format!(", like {}", counted(more, "more partition")),
             };
-            let detail = format!("partition {first} has two replicas in rack {rack}{more}");
-            found.add(code, Member { name: topic.name.clone(), detail, since_ms: None }, Vec::new());
+            let detail = format!("{}/{first} has two replicas in rack {rack}{more}.", topic.name);
+            let member = Member { name: topic.name.clone(), detail, since_ms: None };
+            found.add(code, member, vec![("TOPIC", topic.name.clone())]).way_out = (code
+                == Code::TopicFewCopies)
+                .then(|| "Unless that is intended, add a node in another rack.".to_owned());
         }
     }
 }
@@ -107,7 +112,7 @@ mod tests {
         let mut found = Occurrences::default();
         look(&picture, &mut found);
         super::racks(&picture, &mut found);
-        found.findings().into_iter().map(|finding| (finding.code, finding.summary)).collect()
+        found.findings().into_iter().map(|finding| (finding.code, finding.cause)).collect()
     }
 
     #[test]
@@ -116,10 +121,9 @@ mod tests {
             (["a", "b", "c", "a"], None),
             ([""; 4], None),
             (["a", "b", "a", "c"], Some("RACK_SHARED")),
-            (["a", "b", "a", "b"], Some("FEW_RACKS")),
+            (["a", "b", "a", "b"], Some("TOPIC_FEW_COPIES")),
         ] {
-            let expected =
-                expected.map(|code| (code, "t: partition 0 has two replicas in rack a".to_owned()));
+            let expected = expected.map(|code| (code, "t/0 has two replicas in rack a.".to_owned()));
             assert_eq!(findings(racks, MoveSummary::default()), Vec::from_iter(expected), "{racks:?}");
         }
     }
@@ -141,12 +145,12 @@ mod tests {
             ..Default::default()
         };
         let expected = [
-            ("MOVE_STALLED", "t/0: no room"),
+            ("MOVE_STALLED", "The move of t/0 waits: no room."),
             (
                 "NO_ROOM_TO_MOVE",
-                "spu 2: the drain finds no place for 3 replicas; 1MiB of room are missing (1MiB on spu 1 /data)",
+                "The drain finds no place for 3 replicas; 1MiB of room are missing (1MiB on spu 1 /data).",
             ),
-            ("MOVES_PAUSED", "cluster: automatic moves are paused; 5 wait"),
+            ("MOVES_PAUSED", "The pause holds back 5 moves."),
         ];
         assert_eq!(findings([""; 4], moves), expected.map(|(code, summary)| (code, summary.to_owned())));
     }

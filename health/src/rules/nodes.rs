@@ -1,9 +1,9 @@
-//! Storage nodes that are silent, stalled or out of service.
+//! Storage nodes that are silent or out of service.
 
 use std::time::Duration;
 
 use plimsoll_proto::steady::CLOCKS_DIFFER;
-use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus, VolumeState};
+use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus};
 
 use super::{Picture, STALE_MS, process};
 use crate::finding::{Member, Occurrences};
@@ -25,6 +25,10 @@ pub(super) fn look(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrenc
         }),
     };
     let names = || vec![("SPU", id.to_string())];
+    let silence = || match spu.heartbeat_age_ms {
+        0 => "It sends no heartbeats.".to_owned(),
+        age_ms => format!("Its last heartbeat came {} ago, from {}.", words::span(age_ms), info.address),
+    };
     let out_of_service = match info.duty() {
         SpuDuty::Serving => None,
         SpuDuty::Cordoned => Some("cordoned"),
@@ -33,8 +37,11 @@ pub(super) fn look(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrenc
     };
     let emptied = is_emptied(picture, &info);
     if let Some(duty) = out_of_service {
-        let detail =
-            if emptied { format!("{duty}, stopped, and has no replicas left") } else { duty.to_owned() };
+        let detail = if emptied {
+            format!("It is {duty}, stopped, and has no replicas left.")
+        } else {
+            format!("It is {duty}.")
+        };
         let note = found.add_at(Subject::Node(id), Code::SpuOutOfService, member(detail), names());
         // A node that still runs explains no missing copy.
         note.places.retain(|_| info.state() == SpuState::Offline);
@@ -58,24 +65,19 @@ pub(super) fn look(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrenc
         // The node runs, but it can't register without a volume. The findings of its volumes report that.
         SpuState::Offline | SpuState::Suspect if waits_for_disks(spu) => {}
         SpuState::Offline if info.duty() != SpuDuty::Offline => {
-            found.add_at(Subject::Node(id), Code::SpuOffline, member("offline".to_owned()), names());
+            found.add_at(Subject::Node(id), Code::SpuOffline, member(silence()), names());
         }
         SpuState::Suspect => {
-            found.add_at(Subject::Node(id), Code::SpuSuspect, member("no heartbeats".to_owned()), names());
+            found.add_at(Subject::Node(id), Code::SpuSuspect, member(silence()), names());
         }
-        SpuState::Online | SpuState::Draining => {
-            let stalled = !info.volumes.is_empty()
-                && info.volumes.iter().all(|volume| volume.state() == VolumeState::Stalled);
-            if stalled {
-                let member = member("no volume makes progress".to_owned());
-                let volumes = info.volumes.iter().map(|volume| Subject::Volume(id, volume.path.clone()));
-                found.add_at(Subject::Node(id), Code::SpuStalled, member, names()).places = volumes.collect();
-            } else if spu.heartbeat_age_ms > STALE_MS {
-                let detail = format!("no heartbeat for {} s", spu.heartbeat_age_ms / 1000);
-                found.add_at(Subject::Node(id), Code::DiskUnknown, member(detail), names());
-            }
+        SpuState::Online | SpuState::Draining if spu.heartbeat_age_ms > STALE_MS => {
+            found.add_at(Subject::Node(id), Code::DiskUnknown, member(silence()), names());
         }
-        SpuState::Offline | SpuState::Joining | SpuState::Unspecified => {}
+        SpuState::Online
+        | SpuState::Draining
+        | SpuState::Offline
+        | SpuState::Joining
+        | SpuState::Unspecified => {}
     }
 }
 
@@ -99,5 +101,5 @@ pub(super) fn wrong_clock(ahead_ms: i64) -> Option<String> {
     let by_ms = ahead_ms.unsigned_abs();
     let way = if ahead_ms > 0 { "ahead" } else { "behind" };
     (Duration::from_millis(by_ms) > CLOCKS_DIFFER)
-        .then(|| format!("its clock is {} {way}", words::span(by_ms)))
+        .then(|| format!("Its clock is {} {way}.", words::span(by_ms)))
 }

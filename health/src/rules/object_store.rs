@@ -14,7 +14,7 @@ pub(super) fn look(spu: &SpuStatus, found: &mut Occurrences) {
     let reports = || spu.volumes.iter().filter_map(|facts| facts.remote.as_ref());
     let member = |detail: &str| Member {
         name: format!("spu {}", info.spu_id),
-        detail: detail.to_owned(),
+        detail: format!("Node {} reports: {detail}.", info.spu_id),
         since_ms: None,
     };
     if let Some(remote) = reports().find(|remote| !remote.failure.is_empty()) {
@@ -43,11 +43,11 @@ pub(super) fn unread_objects(picture: &Picture<'_>, found: &mut Occurrences) {
         for partition in topic.partitions.iter().filter(|partition| cut_off.contains(&partition.leader)) {
             let Some(log) = partition.remote.as_ref().filter(|log| !log.is_empty()) else { continue };
             let name = format!("{}/{}", topic.name, partition.index);
-            let detail = format!("its offsets before {} may be only in the store", log.end);
+            let detail = format!("The offsets of {name} before {} may be only in the store.", log.end);
             let member = Member { name, detail, since_ms: None };
             found.add_at(
                 Subject::ObjectStore,
-                Code::OldRecordsWait,
+                Code::ObjectStoreFailed,
                 member,
                 vec![("TOPIC", topic.name.clone())],
             );
@@ -60,7 +60,10 @@ pub(super) fn look_at_content(picture: &Picture<'_>, found: &mut Occurrences) {
         for partition in &topic.partitions {
             let Some(log) = partition.remote.as_ref().filter(|log| log.lost_records > 0) else { continue };
             let name = format!("{}/{}", topic.name, partition.index);
-            let detail = format!("the object store has lost {} records", log.lost_records);
+            let detail = format!(
+                "{name} lacks {}, and no disk has a copy.",
+                words::counted(log.lost_records, "record")
+            );
             found.add(
                 Code::ObjectsLost,
                 Member { name, detail, since_ms: None },
@@ -71,7 +74,7 @@ pub(super) fn look_at_content(picture: &Picture<'_>, found: &mut Occurrences) {
     let Some(store) = &picture.status.object_store else { return };
     let (detail, since_ms) = match store.backup {
         Some(backup) if backup.behind_index > 0 => {
-            (words::backup_age(backup.complete_ms, picture.now_ms), backup.behind_ms)
+            (words::stated(&words::backup_age(backup.complete_ms, picture.now_ms)), backup.behind_ms)
         }
         Some(_) | None => return,
     };

@@ -27,13 +27,19 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     for topic in picture.topics {
         let config = topic.config.unwrap_or_default();
         for partition in &topic.partitions {
-            let mut add = |code, detail, since_ms, places| {
-                let member = Member { name: format!("{}/{}", topic.name, partition.index), detail, since_ms };
-                found.add(code, member, vec![("TOPIC", topic.name.clone())]).places = places;
+            let mut add = |code, state: String, since_ms, places| {
+                let name = format!("{}/{}", topic.name, partition.index);
+                let member = Member { detail: format!("{name} {state}."), name, since_ms };
+                let fault = found.add(code, member, vec![("TOPIC", topic.name.clone())]);
+                // Such a partition waits for no other replica.
+                let is_unopened = code == Code::PartitionNoLeader
+                    && nodes.unopened_at_leader(&topic.topic_id, partition).is_some();
+                fault.way_out = is_unopened.then(|| super::copies::UNOPENED_WAY_OUT.to_owned());
+                fault.places = places;
             };
             let is_down = partition.is_down(nodes.0.get(&partition.leader).map(|(info, _)| *info));
             if let Some(why) = nodes.unopened_at_leader(&topic.topic_id, partition).filter(|_| !is_down) {
-                let detail = format!("its leader on spu {} can't open it: {why}", partition.leader);
+                let detail = format!("can't be opened by its leader, node {}: {why}", partition.leader);
                 add(Code::PartitionNoLeader, detail, None, Vec::new());
                 continue;
             }
@@ -46,11 +52,10 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
                 continue;
             }
             if let Some((place, why)) = nodes.refusal(partition) {
-                let detail = format!("its leader on spu {} {why}", partition.leader);
+                let detail = format!("is led by node {}, which {why}", partition.leader);
                 add(Code::PartitionRefuses, detail, None, vec![place]);
             } else if let Some(replica) = nodes.full_follower(partition, config.min_in_sync) {
-                let detail =
-                    format!("it needs its replica on spu {}, which has a read-only volume", replica.spu_id);
+                let detail = format!("needs its replica on node {}, which has a full disk", replica.spu_id);
                 add(Code::PartitionRefuses, detail, None, vec![nodes.place(replica)]);
             }
         }
@@ -108,9 +113,9 @@ impl Nodes<'_> {
         let known = info.volumes.iter().find(|volume| volume.volume_id == replica.volume_id)?;
         let facts = spu.volumes.iter().find(|facts| facts.volume_id == replica.volume_id);
         let why = if known.state() == VolumeState::Stalled {
-            "has a stalled volume"
+            "has a disk that hangs"
         } else if facts.is_some_and(|facts| facts.level() == DiskLevel::ReadOnly) {
-            "has a read-only volume"
+            "has a full disk"
         } else if spu.process.as_ref().is_some_and(|process| process.memory() == MemoryLevel::Critical) {
             "lacks memory"
         } else {
@@ -120,29 +125,33 @@ impl Nodes<'_> {
     }
 }
 
-/// The worst lack of replicas in a partition.
+/// The worst lack of replicas in a partition, as it follows the name of the partition.
 fn fault(partition: &PartitionInfo, is_down: bool, min_in_sync: u32) -> Option<(Code, String)> {
-    let ids = |ids: &[u32]| ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+    let ids = |ids: &[u32]| ids.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
     let have = partition.in_sync.len();
     let copies = || {
-        format!("{have} of {} replicas in sync (spu {})", partition.settled().len(), ids(&partition.in_sync))
+        format!(
+            "has {have} of {} replicas in sync (node {})",
+            partition.settled().len(),
+            ids(&partition.in_sync)
+        )
     };
     if partition.leader == 0 {
         let former = match partition.former.as_slice() {
             [] => String::new(),
-            former => format!("; former members: spu {}", ids(former)),
+            former => format!("; formerly in sync: node {}", ids(former)),
         };
         Some((
             Code::PartitionNoLeader,
-            format!("no leader; in sync: spu {}{former}", ids(&partition.in_sync)),
+            format!("waits for a complete replica; last in sync: node {}{former}", ids(&partition.in_sync)),
         ))
     } else if is_down {
         Some((
             Code::PartitionNoLeader,
-            format!("its replica on spu {} is down, and no other can lead", partition.leader),
+            format!("waits for its replica on node {}, because no other can lead", partition.leader),
         ))
     } else if have < saturate::<usize>(min_in_sync) {
-        Some((Code::PartitionBelowMinInSync, format!("{}, {min_in_sync} required", copies())))
+        Some((Code::PartitionBelowMinInSync, format!("{}, and needs {min_in_sync}", copies())))
     } else {
         partition.lacks_copy().then(|| (Code::PartitionUnderReplicated, copies()))
     }

@@ -18,7 +18,11 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     let spus = spus.map(|info| (format!("spu {}", info.spu_id), info.address.as_str()));
     for (name, address) in controllers.chain(spus) {
         if Address::parse_reachable(address).is_ok_and(|address| !address.is_loopback()) {
-            let member = Member { name, detail: format!("reached at {address}"), since_ms: None };
+            let member = Member {
+                detail: format!("Other machines can reach {name} at {address}."),
+                name,
+                since_ms: None,
+            };
             found.add(Code::Plaintext, member, Vec::new());
         }
     }

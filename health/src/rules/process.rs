@@ -19,28 +19,26 @@ const CERTIFICATE_MARKS: [(Code, u64, u64); 2] =
 pub(super) fn look(server: &Subject, name: &str, process: Option<&ProcessFacts>, found: &mut Occurrences) {
     let Some(process) = process else { return };
     let mut add = |code, detail: String| {
-        found.add_at(
-            server.clone(),
-            code,
-            Member { name: name.to_owned(), detail, since_ms: None },
-            Vec::new(),
-        );
+        let member = Member { name: name.to_owned(), detail, since_ms: None };
+        let is_for_producers = code == Code::MemoryLow && process.memory() != MemoryLevel::Pressure;
+        found.add_at(server.clone(), code, member, Vec::new()).way_out = is_for_producers
+            .then(|| "Raise the setting `memory`, or let programs reuse their producers.".to_owned());
     };
     match process.memory() {
         MemoryLevel::Pressure => add(Code::MemoryLow, memory_left(process)),
         MemoryLevel::Critical => add(Code::MemoryCritical, memory_left(process)),
         MemoryLevel::Ok | MemoryLevel::Unspecified if process.refuses_producers => {
-            add(Code::MemoryLow, "new producers wait, because its memory for producers is full".to_owned());
+            add(Code::MemoryLow, "New producers wait, because its memory for producers is full.".to_owned());
         }
         MemoryLevel::Ok | MemoryLevel::Unspecified => {}
     }
     let (open, most) = (process.open_files, process.open_files_max);
     if most > 0 && open >= most.saturating_mul(FILES_PERCENT) / 100 {
-        add(Code::OpenFiles, format!("{open} of {most} files and connections are open"));
+        add(Code::OpenFiles, format!("{open} of {most} files and connections are open."));
     } else if process.refuses_connections {
-        add(Code::OpenFiles, format!("it refuses connections, because it may open only {most} files"));
+        add(Code::OpenFiles, format!("It refuses connections, because it may open only {most} files."));
     } else if !process.refusing_setting.is_empty() {
-        add(Code::OpenFiles, format!("it refuses connections beyond {}", process.refusing_setting));
+        add(Code::OpenFiles, format!("It refuses connections beyond {}.", process.refusing_setting));
     }
     if let Some((code, detail)) = process.certificate.and_then(certificate) {
         add(code, detail);
@@ -57,10 +55,10 @@ fn certificate(end: CertificateEnd) -> Option<(Code, String)> {
     let is_passed =
         |(_, time_ms, part): &(Code, u64, u64)| end.left_ms <= (end.lifetime_ms / part).min(*time_ms);
     let (code, ..) = CERTIFICATE_MARKS.into_iter().find(is_passed)?;
-    let which = if end.is_authority { "the certificate of its authority" } else { "its certificate" };
+    let which = if end.is_authority { "The certificate of its authority" } else { "Its certificate" };
     let detail = match end.left_ms {
-        0 => format!("{which} has expired"),
-        left_ms => format!("{which} expires in {}", crate::words::span(left_ms)),
+        0 => format!("{which} has expired."),
+        left_ms => format!("{which} expires in {}.", crate::words::span(left_ms)),
     };
     Some((code, detail))
 }
@@ -68,8 +66,8 @@ fn certificate(end: CertificateEnd) -> Option<(Code, String)> {
 fn memory_left(process: &ProcessFacts) -> String {
     let (left, all) = (ByteSize(process.memory_available_bytes), ByteSize(process.memory_limit_bytes));
     match process.memory_limit.as_str() {
-        "machine" => format!("{left} of {all} left on the machine"),
-        group => format!("{left} of {all} left in control group {group}"),
+        "machine" => format!("{left} of {all} are left on the machine."),
+        group => format!("{left} of {all} are left in control group {group}."),
     }
 }
 
@@ -80,7 +78,7 @@ mod tests {
     fn told(process: &ProcessFacts) -> Vec<(&'static str, String)> {
         let mut found = Occurrences::default();
         look(&Subject::Node(1), "spu 1", Some(process), &mut found);
-        found.findings().into_iter().map(|finding| (finding.code, finding.summary)).collect()
+        found.findings().into_iter().map(|finding| (finding.code, finding.cause)).collect()
     }
 
     #[test]
@@ -92,14 +90,14 @@ mod tests {
             memory_available_bytes: 20 << 20,
             ..Default::default()
         };
-        let summary = "spu 1: 20MiB of 512MiB left in control group /system.slice/a".to_owned();
+        let summary = "20MiB of 512MiB are left in control group /system.slice/a.".to_owned();
         assert_eq!(told(&process), [("MEMORY_CRITICAL", summary)]);
         let process = ProcessFacts {
             memory: MemoryLevel::Pressure.into(),
             memory_limit: "machine".to_owned(),
             ..process
         };
-        let summary = "spu 1: 20MiB of 512MiB left on the machine".to_owned();
+        let summary = "20MiB of 512MiB are left on the machine.".to_owned();
         assert_eq!(told(&process), [("MEMORY_LOW", summary)]);
     }
 
@@ -130,7 +128,7 @@ mod tests {
             refuses_connections: true,
             ..Default::default()
         };
-        let summary = "spu 1: it refuses connections, because it may open only 256 files".to_owned();
+        let summary = "It refuses connections, because it may open only 256 files.".to_owned();
         assert_eq!(told(&process), [("OPEN_FILES", summary)]);
     }
 
@@ -139,10 +137,10 @@ mod tests {
         let process = ProcessFacts { refusing_setting: "connections_max".to_owned(), ..Default::default() };
         assert_eq!(
             told(&process),
-            [("OPEN_FILES", "spu 1: it refuses connections beyond connections_max".to_owned())]
+            [("OPEN_FILES", "It refuses connections beyond connections_max.".to_owned())]
         );
         let process = ProcessFacts { refuses_producers: true, ..Default::default() };
-        let summary = "spu 1: new producers wait, because its memory for producers is full".to_owned();
+        let summary = "New producers wait, because its memory for producers is full.".to_owned();
         assert_eq!(told(&process), [("MEMORY_LOW", summary)]);
     }
 

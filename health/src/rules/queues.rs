@@ -35,18 +35,23 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
 fn problems(queue: &QueueFacts, topic: &str) -> Vec<(Code, String)> {
     let counts = queue.counts.unwrap_or_default();
     let drops = [
-        (Code::JobsDropped, counts.dropped_exhausted, "they had used up their deliveries"),
-        (Code::JobsDropped, counts.letters_given_up, "too many dead letters had waited for too long"),
-        (Code::JobsRejected, counts.dropped_rejected, "workers rejected them"),
+        (counts.dropped_exhausted, "the deliveries were used up"),
+        (counts.letters_given_up, "too many dead letters had waited for too long"),
     ];
     let mut problems = Vec::new();
-    for (code, records, why) in drops.into_iter().filter(|(_, records, _)| *records > 0) {
-        problems
-            .push((code, format!("{records} records of {topic} were dropped without a dead letter: {why}")));
+    for (records, why) in drops.into_iter().filter(|(records, _)| *records > 0) {
+        let records = words::counted(records, "record");
+        problems.push((
+            Code::JobsDropped,
+            format!("It has dropped {records} of {topic} without a dead letter: {why}."),
+        ));
     }
     if let Some(waiting) = queue.waiting.filter(|waiting| waiting.waited_ms >= WAIT_MIN_MS) {
-        let detail =
-            format!("{} dead letters of {topic} wait: {}", waiting.letters, words::letter_delay(&waiting));
+        let detail = format!(
+            "It can't write {} of {topic}: {}.",
+            words::counted(waiting.letters, "dead letter"),
+            words::letter_delay(&waiting)
+        );
         problems.push((Code::DeadLettersWait, detail));
     }
     problems

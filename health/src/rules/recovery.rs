@@ -12,13 +12,18 @@ use crate::{Code, Subject, words};
 pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     let Some(store) = &picture.status.object_store else { return };
     let reports = || picture.volumes().filter_map(|(_, facts)| facts.remote.as_ref());
+    let way_out = if store.awaits_recovery && store.recovering_from.is_empty() {
+        Some("To see what a recovery would do: plimsoll cluster recover --dry-run")
+    } else {
+        let is_short = picture.volumes().any(|(_, facts)| facts.refill.is_some() && lacks_room(facts));
+        is_short.then_some(
+            "Add room, or serve a large topic from the store: plimsoll topic alter TOPIC --remote-storage",
+        )
+    };
     let mut add = |code, name: &str, detail: String| {
-        found.add_at(
-            Subject::Backup,
-            code,
-            Member { name: name.to_owned(), detail, since_ms: None },
-            Vec::new(),
-        );
+        let member = Member { name: name.to_owned(), detail, since_ms: None };
+        found.add_at(Subject::Backup, code, member, Vec::new()).way_out =
+            way_out.filter(|_| code == Code::Recovering).map(str::to_owned);
     };
     let obstacle = reports().find(|remote| !remote.recovery_obstacle.is_empty());
     let obstacle =
@@ -29,25 +34,28 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
         add(
             Code::Recovering,
             "the cluster",
-            format!("it serves no client until it has all users and topics of the back-up{obstacle}"),
+            format!("It serves no client until it has all users and topics of the back-up{obstacle}."),
         );
     } else if store.awaits_recovery {
         add(
             Code::Recovering,
             "the cluster",
-            "it serves no client until somebody runs `plimsoll cluster recover`".to_owned(),
+            "It serves no client until somebody runs `plimsoll cluster recover`.".to_owned(),
         );
     } else if !store.emptied_stores.is_empty() {
         add(
             Code::Recovering,
             "the groups",
-            format!("{} offset stores take them from the back-up{obstacle}", store.emptied_stores.len()),
+            format!(
+                "The groups of {} come from the back-up{obstacle}.",
+                words::counted(store.emptied_stores.len(), "offset store")
+            ),
         );
     } else if !backups.is_empty() && store.recovered_from.is_empty() {
         add(
             Code::BackupFound,
             "the object store",
-            format!("it has the back-up {}", Vec::from_iter(backups).join(", ")),
+            format!("It has the back-up {}.", Vec::from_iter(backups).join(", ")),
         );
     }
     if let Some(detail) = downloads(picture) {
@@ -57,7 +65,11 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
         for log in facts.refill.iter().flat_map(|refill| &refill.largest) {
             let Some(name) = hidden::partition(picture, &log.topic_id, log.partition) else { continue };
             let room = if lacks_room(facts) { ", but its volume has no room for them" } else { "" };
-            add(Code::Recovering, &name, format!("{} are left on spu {spu}{room}", ByteSize(log.left_bytes)));
+            add(
+                Code::Recovering,
+                &name,
+                format!("{name} waits for {} on node {spu}{room}.", ByteSize(log.left_bytes)),
+            );
         }
     }
 }
@@ -70,13 +82,11 @@ fn downloads(picture: &Picture<'_>) -> Option<String> {
     let times_s: Option<Vec<u64>> =
         refills().map(|(_, refill)| refill.left_bytes.checked_div(refill.bytes_per_s)).collect();
     let time = match times_s.and_then(|times| times.into_iter().max()) {
-        _ if refills().any(|(facts, _)| lacks_room(facts)) => {
-            "they do not fit; `plimsoll topic alter TOPIC --remote-storage` serves a topic at once".to_owned()
-        }
+        _ if refills().any(|(facts, _)| lacks_room(facts)) => "they do not fit".to_owned(),
         Some(seconds) => format!("about {} are left", words::span(seconds.max(1).saturating_mul(1000))),
         None => "a volume downloads nothing at the moment".to_owned(),
     };
-    Some(format!("{partitions} partitions wait for {bytes} from the back-up; {time}"))
+    Some(format!("The back-up still has {bytes} for {}; {time}.", words::counted(partitions, "partition")))
 }
 
 fn lacks_room(facts: &VolumeFacts) -> bool {

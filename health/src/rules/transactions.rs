@@ -17,10 +17,10 @@ pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Occur
             continue;
         };
         let detail = format!(
-            "the transaction of producer {} has been open for {}, and holds back {} offsets from {} on",
+            "In {name}, the transaction of producer {} has been open for {}, and holds back {} from {} on.",
             open.producer_id,
             words::span(open.age_ms),
-            open.held_offsets,
+            words::counted(open.held_offsets, "offset"),
             open.first_offset
         );
         let code = if open.age_ms < OLD_MS { Code::TransactionOpen } else { Code::TransactionOld };
@@ -38,11 +38,13 @@ pub(super) fn undecided(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
         let Some(name) = super::hidden::partition(picture, &replica.topic_id, replica.partition) else {
             continue;
         };
+        let undecided = words::counted(replica.undecided_transactions, "transaction");
         let member = Member {
             name: format!("{name} on spu {spu}"),
-            detail: format!("transactions with an unknown outcome: {}", replica.undecided_transactions),
+            detail: format!("{name} on node {spu} has lost the outcome of {undecided}."),
             since_ms: picture.now_ms.checked_sub(replica.damaged_ms),
         };
-        found.add(Code::TransactionUndecided, member, vec![("SPU", spu.to_string())]);
+        let topic = super::hidden::topic(picture, &replica.topic_id).map(|topic| ("TOPIC", topic));
+        found.add(Code::RecordsLost, member, topic.into_iter().collect());
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn groups(picture: &Picture<'_>, found: &mut Occurrences) {
         }
     }
     if left_out > 0 {
-        let detail = format!("the nodes count {left_out} more that are behind or lose records");
+        let detail = format!("The nodes count {left_out} more that are behind or lose records.");
         found.add(
             Code::GroupLag,
             Member { name: "other groups".to_owned(), detail, since_ms: None },
@@ -56,29 +56,33 @@ fn add(sum: &mut GroupAtRisk, part: &GroupAtRisk) {
 }
 
 fn problems(group: &GroupAtRisk, topic: &str) -> Vec<(Code, String)> {
-    let unread = group.unread_records;
+    let unread = words::counted(group.unread_records, "unread record");
     let mut problems = Vec::new();
     if group.lost_records > 0 {
-        let detail = format!("{} records of {topic} were deleted before it read them", group.lost_records);
+        let detail = format!(
+            "Topic {topic} has deleted {} that the group had not read.",
+            words::counted(group.lost_records, "record")
+        );
         problems.push((Code::UnreadRecordsDeleted, detail));
     } else if let Some(ms) = group.loses_in_ms {
-        let detail = format!(
-            "the first of its {unread} unread records in {topic} will be deleted in {}",
-            words::span(ms)
-        );
+        let detail =
+            format!("It has {unread} in {topic}, and the first will be deleted in {}.", words::span(ms));
         problems.push((Code::UnreadRecordsAtRisk, detail));
     }
     if group.lag_ms > LAG_MAX_MS {
         let behind = words::span(group.lag_ms);
-        problems.push((Code::GroupLag, format!("{behind} behind in {topic}, {unread} records unread")));
+        problems.push((Code::GroupLag, format!("It is {behind} behind in {topic}, with {unread}.")));
     }
     problems
 }
 
 pub(super) fn receivers(picture: &Picture<'_>, found: &mut Occurrences) {
     for receiver in picture.receivers.iter().filter(|receiver| !receiver.failure.is_empty()) {
-        let member =
-            Member { name: receiver.receiver.clone(), detail: receiver.failure.clone(), since_ms: None };
+        let member = Member {
+            name: receiver.receiver.clone(),
+            detail: format!("The last attempt has failed: {}.", receiver.failure),
+            since_ms: None,
+        };
         found.add_at(Subject::Receiver(receiver.receiver.clone()), Code::Watchdog, member, Vec::new());
     }
 }

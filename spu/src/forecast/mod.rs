@@ -16,7 +16,7 @@ use std::time::Duration;
 use plimsoll_proto::forecast::HORIZON;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::numbers::saturate;
-use plimsoll_proto::v1::{TopicGrowth, VolumeFacts, VolumeForecast};
+use plimsoll_proto::v1::{TopicGrowth, VolumeFacts, VolumeForecast, VolumeGrower};
 
 use self::series::{Pattern, SPAN_MIN_S, Series};
 use crate::room::ExpectedGrowth;
@@ -98,12 +98,20 @@ pub struct VolumeLoad {
     pub room: [f64; 3],
 }
 
+impl VolumeLoad {
+    fn is_short(&self) -> bool {
+        self.room[0] <= 0.0
+    }
+}
+
 /// The past of one volume.
 #[derive(Debug, Default)]
 pub struct Forecaster {
     topics: BTreeMap<TopicId, Series>,
     small_topics: Series,
     other_files: Series,
+    /// The growth since the last look at which the volume was above its mark of reclaim. `None` stands for other files.
+    grown: BTreeMap<Option<TopicId>, f64>,
 }
 
 impl Forecaster {
@@ -116,6 +124,9 @@ impl Forecaster {
         }
         self.small_topics.add(self.small_load(load).grown, passed_s);
         self.other_files.add(load.others_grown, passed_s);
+        let topics = load.topics.iter().map(|(id, topic)| (Some(*id), topic.grown));
+        let changes = topics.chain([(None, load.others_grown)]).filter(|_| load.is_short());
+        self.grown = changes.map(|(id, change)| (id, change + self.grown.get(&id).unwrap_or(&0.0))).collect();
     }
 
     /// Gives a series to each topic that grows, while there is one left or a much smaller topic has one.
@@ -183,8 +194,21 @@ impl Forecaster {
             read_only_in_ms: read_only_in_s.map(millis),
             stop_in_ms: stop_in_s.map(millis),
         };
+        let grower = self.fastest_grower(&growers, load);
         growers.retain(|grower| grower.series.span_s() >= LASTING_S);
-        Outlook { forecast, growth: fastest(self.growth_in(HOUR_S, &growers, load)) }
+        Outlook { forecast, grower, growth: fastest(self.growth_in(HOUR_S, &growers, load)) }
+    }
+
+    fn fastest_grower(&self, growers: &[Grower<'_>], load: &VolumeLoad) -> Option<VolumeGrower> {
+        let expected = growers.iter().filter_map(|grower| match grower.owner {
+            Owner::Topic(id) => Some((Some(id), grower.change(HOUR_S))),
+            Owner::OtherFiles => Some((None, grower.change(HOUR_S))),
+            Owner::SmallTopics => None,
+        });
+        let growth = if load.is_short() { self.grown.clone() } else { expected.collect() };
+        let (id, bytes) = growth.into_iter().max_by(|(_, a), (_, b)| a.total_cmp(b))?;
+        let topic_id = id.map(|id| id.to_bytes()).unwrap_or_default();
+        (bytes >= 1.0).then(|| VolumeGrower { topic_id, bytes: whole(bytes), is_expected: !load.is_short() })
     }
 
     fn growth_in(&self, ahead_s: f64, growers: &[Grower<'_>], load: &VolumeLoad) -> ExpectedGrowth {
@@ -215,6 +239,8 @@ impl Forecaster {
 pub struct Outlook {
     /// For people.
     pub forecast: VolumeForecast,
+    /// For people, too.
+    pub grower: Option<VolumeGrower>,
     /// For the planner.
     pub growth: Vec<TopicGrowth>,
 }
@@ -271,9 +297,13 @@ impl Course {
     clippy::cast_sign_loss,
     reason = "the cast rounds down and saturates"
 )]
+fn whole(bytes: f64) -> u64 {
+    bytes as u64
+}
+
 fn fastest(expected: ExpectedGrowth) -> Vec<TopicGrowth> {
     let growth =
-        |(id, bytes): (TopicId, f64)| TopicGrowth { topic_id: id.to_bytes(), bytes_in_hour: bytes as u64 };
+        |(id, bytes): (TopicId, f64)| TopicGrowth { topic_id: id.to_bytes(), bytes_in_hour: whole(bytes) };
     let mut all: Vec<_> =
         expected.topics.into_iter().map(growth).filter(|growth| growth.bytes_in_hour > 0).collect();
     all.sort_by_key(|growth| std::cmp::Reverse(growth.bytes_in_hour));

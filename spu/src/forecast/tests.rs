@@ -154,3 +154,23 @@ fn the_planner_hears_of_lasting_growth_and_people_of_the_first_refusal() {
         }
     }
 }
+
+#[test]
+fn the_grower_is_what_took_the_last_room_and_not_what_is_large() {
+    let id = TopicId([1; 16]);
+    let mut forecaster = Forecaster::default();
+    let mut look = |topic_grown, others_grown, room| {
+        let topic = TopicLoad { kept: 1e9, grown: topic_grown, ..TopicLoad::UNLIMITED };
+        let load = VolumeLoad { topics: [(id, topic)].into(), others_grown, room: [room; 3] };
+        forecaster.observe(&load, Duration::from_secs(5));
+        let grower = forecaster.outlook(&load, |_| None).grower;
+        grower.map(|grower| (!grower.topic_id.is_empty(), grower.bytes, grower.is_expected))
+    };
+    let steady = (0..60).map(|_| look(5000.0, 0.0, 1e9)).collect::<Vec<_>>().pop().flatten();
+    assert!(matches!(steady, Some((true, 3_500_000..3_700_000, true))), "{steady:?}");
+    assert_eq!(look(10.0, 700.0, 0.0), Some((false, 700, false)));
+    assert_eq!(look(0.0, 0.0, 0.0), Some((false, 700, false)), "a full disk remembers");
+    assert_eq!(look(800.0, 0.0, 0.0), Some((true, 810, false)));
+    look(0.0, -700.0, 1e9);
+    assert_eq!(look(0.0, 5.0, 0.0), Some((false, 5, false)), "the next shortage counts anew");
+}

@@ -48,20 +48,19 @@ pub enum Trouble {
 }
 
 /// The troubles that justify a code. A code that is not listed is always false.
-fn troubles_of(code: &str) -> &'static [Trouble] {
+fn troubles_of(said: &Said) -> &'static [Trouble] {
     use Trouble::{
         Clock, Copies, Damage, Dropped, Mirror, Outage, Recovery, Resources, Room, SlowGroup, SmallDisks,
         Store, Unread,
     };
-    match code {
-        "CONTROLLER_NO_QUORUM" | "CONTROLLER_DOWN" | "SPU_OFFLINE" | "SPU_SUSPECT" | "SPU_STALLED" => {
-            &[Outage]
-        }
-        "VOLUME_FAILED" | "VOLUME_MISSING" | "VOLUME_STALLED" => &[Outage],
+    match said.code.as_str() {
+        "CONTROLLER_NO_QUORUM" | "SPU_OFFLINE" | "SPU_SUSPECT" => &[Outage],
+        "VOLUME_FAILED" | "VOLUME_STALLED" => &[Outage],
         // A filesystem may report impossible figures.
         "DISK_UNKNOWN" => &[Outage, Room],
-        "CONTROLLER_FAILED" => &[Outage, Room, Damage],
-        "CONTROLLER_DISK" | "DISK_FULL" | "DISK_INODES" | "DISK_NEARFULL" | "DISK_HELD" => &[Room],
+        "CONTROLLER_DOWN" if said.detail.contains("takes no part") => &[Outage, Room, Damage],
+        "CONTROLLER_DOWN" => &[Outage],
+        "CONTROLLER_DISK" | "DISK_FULL" | "DISK_NEARFULL" | "DISK_HELD" => &[Room],
         "RECLAIM_BLOCKED" | "RECLAIM_CANNOT_KEEP_UP" | "TOPIC_FILLS_DISK" | "OFFSETS_NEARFULL" => &[Room],
         "CLUSTER_HEADROOM" => &[SmallDisks, Room],
         "MEMORY_LOW" | "MEMORY_CRITICAL" | "OPEN_FILES" => &[Resources],
@@ -71,13 +70,9 @@ fn troubles_of(code: &str) -> &'static [Trouble] {
         }
         "OFFSETS_FEW_COPIES" => &[Copies],
         "MOVE_STALLED" | "NO_ROOM_TO_MOVE" => &[Outage, Room, SmallDisks],
-        "REPLICA_STOPPED"
-        | "REPLICA_DAMAGED"
-        | "RECORDS_LOST"
-        | "RECORDS_SET_ASIDE"
-        | "TRANSACTION_UNDECIDED" => &[Damage],
+        "REPLICA_STOPPED" | "REPLICA_DAMAGED" | "RECORDS_LOST" | "RECORDS_SET_ASIDE" => &[Damage],
         "CLOCKS_DIFFER" => &[Clock],
-        "OBJECT_STORE_FAILED" | "OLD_RECORDS_WAIT" | "OBJECTS_LOST" | "BACKUP_BEHIND" => &[Store],
+        "OBJECT_STORE_FAILED" | "OBJECTS_LOST" | "BACKUP_BEHIND" => &[Store],
         "MIRROR_BEHIND" => &[Mirror],
         "UNREAD_RECORDS_DELETED" => &[Unread],
         "RECOVERING" => &[Recovery, Damage, Outage],
@@ -131,7 +126,7 @@ impl Said {
                 | "PARTITION_BELOW_MIN_IN_SYNC"
                 | "PARTITION_REFUSES"
                 | "RECOVERING"
-                | "OLD_RECORDS_WAIT",
+                | "OBJECT_STORE_FAILED",
             ) => self.member == format!("{topic}/{index}"),
             (Victim::Partition(..), _) => false,
         }
@@ -239,7 +234,7 @@ impl Witness {
         let is_founded = |said: &Said| {
             self.troubles.iter().any(|((trouble, node), last)| {
                 let is_there = node.zip(said.node()).is_none_or(|(real, named)| real == named);
-                troubles_of(&said.code).contains(trouble) && is_there && at <= *last + within
+                troubles_of(said).contains(trouble) && is_there && at <= *last + within
             })
         };
         self.said.iter().find(|said| !is_founded(said))

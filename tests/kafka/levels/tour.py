@@ -178,16 +178,17 @@ class Tour:
             self._fault(f"health named the level in only {looks.count(True)} of {len(looks)} looks")
 
     def _look(self) -> bool:
-        """Notes any blame for a topic. Returns whether health names the step's level for every disk."""
+        """Notes any blame for a topic. Returns whether every disk has the finding of the step's level."""
         levels = []
+        volumes = json.loads(self._cluster.plimsoll("disk", "-o", "json"))["volumes"]
         for finding in json.loads(self._health("-o", "json"))["findings"]:
-            details = [member["detail"] for member in finding["members"]]
+            names = [member["name"] for member in finding["members"]]
             if finding["code"] == "TOPIC_FILLS_DISK":
                 self._fault("health blames a topic for another program's file (TOPIC_FILLS_DISK)")
             elif finding["code"] == "DISK_FULL":
-                levels += [READ_ONLY for _ in details]
+                levels += [READ_ONLY for _ in names]
             elif finding["code"] == "DISK_NEARFULL":
-                levels += [detail.partition(",")[0] for detail in details]
+                levels += [it["level"] for it in volumes if f"spu {it['spu']} {it['path']}" in names]
         levels += [NORMAL] * (len(self._disks) - len(levels))
         return set(levels) == {self._step.level}
 

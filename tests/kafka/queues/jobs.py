@@ -148,7 +148,6 @@ def dropped_jobs_are_counted_and_the_defaults_of_the_cluster_act(it: Shop) -> No
     jobs = described(it)["jobs"]
     expect({name: jobs[name] for name in counts}, counts)
     await_finding(it.cluster, "JOBS_DROPPED", "2 records of jobs")
-    await_finding(it.cluster, "JOBS_REJECTED", "1 records of jobs")
 
     change = {"name": "group.share.delivery.count.limit", "config_operation": 0, "value": "7"}
     brokers = {"resources": [{"resource_type": 4, "resource_name": "", "configs": [change]}]}

@@ -2,7 +2,9 @@
 
 import contextlib
 import json
+import os
 import re
+import subprocess
 from pathlib import Path
 
 from large_disks import large_disk
@@ -45,8 +47,33 @@ def a_few_gib_on_a_large_disk_are_enough(laptop: Laptop) -> None:
     assert re.search(r"\dMiB of [\d.]+GiB are free.* refused; delete other files.*disk plan", warning), (
         warning
     )
-    # The topic is a tiny part of the disk, but not of the room that the server has.
-    assert "plimsoll topic delete logs" in laptop.type("disk plan", server).stdout
+    plan = laptop.type("disk plan", server).stdout
+    assert "Other programs' files" in plan and "plimsoll topic" not in plan, plan
+
+
+def health_names_the_file_that_grew_and_its_advice_ends_the_refusal(laptop: Laptop) -> None:
+    disk = mounted(laptop, disks.small_disk(laptop.home / "disk", 128))
+    server = laptop.serve(disk / "data", "--create-topic", "idle")
+    laptop.type("produce idle", server, ("x" * 100_000 + "\n") * 750)
+
+    def health() -> str:
+        return laptop.type("health", server, code=None).stdout
+
+    def has_seen_the_topic() -> bool:
+        return bool(json.loads(laptop.type("disk -o json", server).stdout)["topics"][0]["fill_bytes_per_s"])
+
+    until("the node has looked", has_seen_the_topic)
+    disks.fill(disk)
+    until("the cause", lambda: "have grown by" in health() and len(health().splitlines()) == 3)
+    effect, cause, way_out = health().splitlines()
+    assert effect.startswith("CRITICAL  The disk of node 1 is full. Producers of idle are refused"), effect
+    assert "Other programs' files" in cause and "idle" not in cause + way_out, cause
+    search = subprocess.run(["sh", "-c", way_out.partition(": ")[2]], capture_output=True, text=True)
+    assert search.stdout.endswith(f"\t{disk}\n"), search
+    [junk] = (path for path in disk.iterdir() if path.is_file() and path.stat().st_size > 1 << 20)
+    missing_mib = float(way_out.removeprefix("Free ").partition("MiB")[0])
+    os.truncate(junk, junk.stat().st_size - int(missing_mib * (1 << 20)) - 4096)
+    laptop.type("produce idle", server, "again\n")
 
 
 def each_change_of_the_plan_is_accepted_on_a_full_disk(laptop: Laptop) -> None:
@@ -57,7 +84,7 @@ def each_change_of_the_plan_is_accepted_on_a_full_disk(laptop: Laptop) -> None:
     until("the disk is full", lambda: laptop.type("cluster ready", server, code=None).returncode == 20)
     until(
         "also for the controller",
-        lambda: "CONTROLLER_DISK" in laptop.type("health", server, code=None).stdout,
+        lambda: "CONTROLLER_DISK" in laptop.type("health -o wide", server, code=None).stdout,
     )
     refused = laptop.type("produce logs --on-full fail", server, "a\nb\n", code=20).stderr
     assert refused.count("DISK_FULL") == 1 and "plimsoll disk" in refused, refused
@@ -96,6 +123,7 @@ def a_start_on_a_full_disk_warns_and_creates_its_topics_later(laptop: Laptop) ->
 
 CASES = [
     a_few_gib_on_a_large_disk_are_enough,
+    health_names_the_file_that_grew_and_its_advice_ends_the_refusal,
     each_change_of_the_plan_is_accepted_on_a_full_disk,
     a_start_on_a_full_disk_warns_and_creates_its_topics_later,
 ]

@@ -83,7 +83,7 @@ mod long {
         };
         let commits = futures::stream::iter(0..10_000).map(commit).buffer_unordered(16);
         commits.try_collect::<()>().await.with_context(|| cluster.logs())?;
-        let health = cluster.command(&["cluster", "health"]).await?;
+        let health = cluster.command(&["cluster", "health", "-o", "wide"]).await?;
         ensure!(!health.stdout.contains("OFFSETS_NEARFULL"), "{health:?}");
         cluster.spu(1).kill();
         cluster.spu(1).start()?;

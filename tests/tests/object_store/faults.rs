@@ -184,7 +184,7 @@ pub(crate) async fn a_lost_object_costs_only_its_own_records(store: Store) -> Re
         .filter(|name| name.ends_with("manifest") || is_in_the_middle(name));
     store.delete(&Vec::from_iter(lost)).await?;
     rig.cluster.spu(1).start()?;
-    rig.says(&["cluster", "health"], "the object store has lost 10 records").await?;
+    rig.says(&["cluster", "health"], "lacks 10 records, and no disk has a copy").await?;
     rig.produce(30..40).await?;
     rig.evicted(40).await?;
     let (mut consumer, mut read) = (rig.consumer(StartAt::Earliest).until_end().build().await?, Vec::new());

@@ -41,7 +41,7 @@ async fn empty_cluster(flags: &[String], more: &[&str]) -> Result<LocalCluster> 
 
 async fn until_health(cluster: &LocalCluster, words: &str) -> Result<()> {
     let look = || async {
-        let said = cluster.command(&["cluster", "health"]).await?.stdout;
+        let said = cluster.command(&["cluster", "health", "-o", "wide"]).await?.stdout;
         ensure!(said.split_whitespace().collect::<Vec<_>>().join(" ").contains(words), "{said}");
         Ok(())
     };
@@ -215,7 +215,7 @@ pub(crate) async fn too_little_room_is_told_and_remote_storage_is_the_way_out(st
 
     let forced = small().await?;
     says(&forced, "cluster recover --ignore-room", 0, "do not fit").await?;
-    until_health(&forced, "they do not fit; `plimsoll topic alter TOPIC --remote-storage`").await?;
+    until_health(&forced, "plimsoll topic alter TOPIC --remote-storage").await?;
     says(&forced, "topic alter t --retention-bytes 8MiB --dry-run", 0, "up to 40000 of its 40000 records")
         .await
         .map(drop)

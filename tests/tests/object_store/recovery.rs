@@ -161,7 +161,7 @@ pub(crate) async fn a_late_backup_is_one_alert(store: Store) -> Result<()> {
     };
     is_complete(&rig).await?;
     rig.produce(0..1).await?;
-    rig.says(&["cluster", "health"], "BACKUP_BEHIND").await?;
+    rig.says(&["cluster", "health", "-o", "wide"], "BACKUP_BEHIND").await?;
     eventually(PATIENCE, "one alert", || alerts_are(&["BACKUP_BEHIND"])).await?;
     rig.says(&["topic", "alter", "t", "--uploads", "on"], "paused -> on").await?;
     eventually(PATIENCE, "the alert ends", || alerts_are(&[])).await

@@ -79,7 +79,7 @@ async fn forgotten(cluster: &LocalCluster, client: &Client) {
     let is_gone = eventually(limit(), "the volume is forgotten", || async {
         let spu = client.metadata().spus[&NODE].clone();
         ensure!(spu.volumes.len() == 1 && spu.state() == SpuState::Online, "{spu:?}");
-        let health = cluster.command(&["cluster", "health"]).await?.stdout;
+        let health = cluster.command(&["cluster", "health", "-o", "wide"]).await?.stdout;
         ensure!(!health.contains("VOLUME_"), "{health}");
         let alerts = client.admin().metrics().await?.alerts;
         ensure!(alerts.is_empty(), "{alerts:?}");
@@ -124,7 +124,7 @@ async fn a_disk_that_was_taken_out_early_is_forgotten_when_its_replicas_have_mov
     let recorded = node.fill(&client).await;
     node.restart_without_the_disk(&cluster).await;
     let has_failed = eventually(limit(), "the volume has failed", || async {
-        let health = cluster.command(&["cluster", "health"]).await?.stdout;
+        let health = cluster.command(&["cluster", "health", "-o", "wide"]).await?.stdout;
         ensure!(health.contains("VOLUME_FAILED"), "{health}");
         Ok(())
     });

@@ -35,7 +35,7 @@ async fn missing(cluster: &LocalCluster, spu: u32) {
     let told = eventually(limit(), "the missing volume is told", || async {
         let ended = cluster.command(&["cluster", "health"]).await?;
         let next = format!("plimsoll disk replace --spu {spu} --dry-run");
-        ensure!(ended.stdout.contains("VOLUME_MISSING") && ended.stdout.contains(&next), "{}", ended.stdout);
+        ensure!(ended.stdout.contains("is not mounted") && ended.stdout.contains(&next), "{}", ended.stdout);
         Ok(())
     });
     told.await.unwrap_or_else(|error| panic!("{error:#}\n{}", cluster.logs()));

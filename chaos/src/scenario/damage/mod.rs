@@ -175,7 +175,7 @@ async fn large_repair(run: &mut Run) -> anyhow::Result<()> {
     for spu in NODES {
         run.start_again(spu)?;
     }
-    health_names(run, "REPLICA_REPAIR").await?;
+    health_names(run, "REPLICA_DAMAGED").await?;
     read_everything(run, started).await?;
     healed(run, &copies, &before, started).await
 }
@@ -185,7 +185,8 @@ async fn health_names(run: &mut Run, code: &str) -> anyhow::Result<()> {
     let deadline = run.now() + Duration::from_secs(10);
     loop {
         // Its exit code is not 0 while the cluster is degraded.
-        let output = run.cluster.start_command(&["cluster", "health"])?.wait_with_output().await?;
+        let output =
+            run.cluster.start_command(&["cluster", "health", "-o", "wide"])?.wait_with_output().await?;
         let health = String::from_utf8_lossy(&output.stdout);
         if health.contains(code) {
             run.say(&format!("health names {code}"));

@@ -169,13 +169,9 @@ pub(super) async fn run(args: GroupRun, mut printer: Printer, host: &Host) -> Ou
     let mut member = built?;
     // Print this at the start, because the command usually ends by a signal.
     let undo = undo.map(|undo| {
-        format!("; once its members have ended, the undo restores the previous offsets\nundo: {undo}")
+        format!("\nto read the same records again, stop the group's consumers and run the undo\nundo: {undo}")
     });
-    say(format!(
-        "group {}: the offsets of printed records are committed{}",
-        args.group,
-        undo.unwrap_or_default()
-    ));
+    say(format!("group {}: printed records count as read{}", args.group, undo.unwrap_or_default()));
     let printed = interrupts.unless(print(&mut member, &args, ends, &mut printer, host)).await;
     let failed = matches!(printed, Some(Err(_))) || printer.has_dropped_record();
     let leave = async {

@@ -3,22 +3,27 @@
 
 mod drain;
 mod groups;
-mod next;
 mod orders;
 mod reclaim;
 mod replace;
+#[cfg(test)]
+mod screen_tests;
 mod scrub;
 mod topics;
 
 use clap::{Args, Subcommand};
+use plimsoll_advice::forecast::{Coming, forecast};
+use plimsoll_advice::health::{self, Case, Finding, Looked, Subject};
 use plimsoll_advice::reclaim::Chosen;
 use plimsoll_client::{Client, MetadataImage, SpuId};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::hold::RUNAWAY_CODE;
 use plimsoll_proto::numbers::saturate;
 use serde::Serialize;
 
 use crate::change::quoted;
+use crate::commands::health::screen::{self, View};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::lags::{self, Lag};
@@ -27,7 +32,6 @@ use crate::uploads::Uploads;
 use crate::volume::{Volume, gauge, gauge_of, scrubbed, volumes_of, why};
 use crate::{sizes, width, words};
 use drain::DrainProgress;
-use next::Coming;
 use topics::Taken;
 
 #[derive(Debug, Args)]
@@ -134,6 +138,8 @@ fn chosen(image: &MetadataImage, spu: Option<u32>, volume: Option<&str>) -> Resu
 
 #[derive(Serialize)]
 struct Disks {
+    /// The findings of `cluster health` about these volumes.
+    findings: Vec<Finding>,
     volumes: Vec<Row>,
     /// Topics by the space that they use, the largest first.
     topics: Vec<Taken>,
@@ -156,11 +162,13 @@ struct Row {
 }
 
 impl Row {
-    /// Describes the drain of the volume, and the reason for its level.
+    /// Describes the drain of the volume, its replicas that are behind, and the reason for its level.
     fn why(&self) -> String {
         let drain = self.drain.map(|drain| drain.to_string());
         let level = Some(why(&self.volume)).filter(|why| !why.is_empty());
-        drain.into_iter().chain(level).collect::<Vec<_>>().join(", ")
+        let behind = Some(self.replicas_behind).filter(|behind| *behind > 0);
+        let behind = behind.map(|behind| format!("{} behind", words::counted(behind, "replica")));
+        drain.into_iter().chain(behind).chain(level).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -179,7 +187,7 @@ pub(crate) async fn run(args: DiskArgs, host: &Host) -> Outcome {
 
 async fn show(args: DiskArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
-    let status = crate::commands::cluster::status_of(&client).await?;
+    let Looked { status, findings, .. } = Box::pin(health::look(&client, host)).await?;
     let image = client.metadata();
     if let Some(spu) = args.spu {
         chosen(&image, Some(spu), None)?;
@@ -192,7 +200,7 @@ async fn show(args: DiskArgs, host: &Host) -> Outcome {
     groups.retain(|lag| topics.iter().any(|topic| topic.topic == lag.topic));
     let missing =
         sizes.missing(|spu| volumes.iter().any(|volume| volume.spu == spu.0 && volume.replicas > 0));
-    let mut forecast = next::forecast(&status);
+    let mut forecast = forecast(&status);
     let row = |volume: Volume| Row {
         replicas_behind: behind(&client, &volume),
         next: forecast.remove(&(volume.spu, volume.volume_id.clone())).unwrap_or_default(),
@@ -202,17 +210,33 @@ async fn show(args: DiskArgs, host: &Host) -> Outcome {
     let volumes = volumes.into_iter().map(row).collect();
     let now_ms = host.clock.wall_ms();
     let remote_storage = Uploads::of(&status, args.spu);
-    print_wide(args.show, &Disks { volumes, topics, groups, remote_storage }, |disks, wide| {
-        let columns = width::columns().filter(|_| !wide);
-        let volumes = table_of(&disks.volumes, wide);
-        let fits = width::fits(&volumes, columns);
-        let volumes = if fits { volumes } else { narrow_table(&disks.volumes, columns) };
-        let coming = disks.volumes.iter().map(|row| (&row.volume, row.next.as_slice()));
-        let topics = topics::table_of(&disks.topics, now_ms, wide);
-        let remote = disks.remote_storage.as_ref().map(|uploads| format!("remote storage: {uploads}\n"));
-        let topics = topics + &width::fitted(&remote.unwrap_or_default(), columns, 2);
-        next::lines(coming, columns) + &volumes + &topics + &groups::table_of(&disks.groups, wide) + &missing
-    })
+    let disks = Disks { findings: of_disks(&findings, args.spu), volumes, topics, groups, remote_storage };
+    print_wide(args.show, &disks, |disks, wide| disks.text(View::new(wide, now_ms)) + &missing)
+}
+
+/// The findings about the volumes of one node or of all, and about the topics that fill volumes.
+fn of_disks(findings: &[Finding], spu: Option<u32>) -> Vec<Finding> {
+    let is_shown =
+        |case: &Case| matches!(case.subject, Subject::Volume(id, _) if spu.is_none_or(|spu| spu == id));
+    let about = |finding: &Finding| finding.about(|case| finding.code == RUNAWAY_CODE || is_shown(case));
+    findings.iter().filter_map(about).collect()
+}
+
+impl Disks {
+    fn text(&self, view: View) -> String {
+        let View { wide, columns, now_ms } = view;
+        let mut text = screen::list(&self.findings, view);
+        if !text.is_empty() {
+            text.push('\n');
+        }
+        let volumes = table_of(&self.volumes, wide);
+        text += &if width::fits(&volumes, columns) { volumes } else { narrow_table(&self.volumes, columns) };
+        text += &topics::table_of(&self.topics, now_ms, wide);
+        if let Some(uploads) = &self.remote_storage {
+            text += &width::fitted(&format!("remote storage: {uploads}\n"), columns, 2);
+        }
+        text + &groups::table_of(&self.groups, wide)
+    }
 }
 
 /// Replicas on this volume that their leaders do not count as in sync.
@@ -229,7 +253,7 @@ fn behind(client: &Client, volume: &Volume) -> u32 {
 }
 
 /// Explains the letters in a gauge.
-const MARKS: &str = "marks: r reclaim, t throttle, o read-only (capital: passed)\n";
+const MARKS: &str = "marks: r reclaim, t throttle, o read-only; passed marks are capital letters\n";
 
 fn table_of(volumes: &[Row], wide: bool) -> String {
     if volumes.is_empty() {
@@ -252,15 +276,15 @@ fn table_of(volumes: &[Row], wide: bool) -> String {
                 gauge(volume),
                 bytes(volume.free_bytes),
                 bytes(volume.used_bytes),
+                volume.others_bytes.map_or_else(|| "-".to_owned(), bytes),
                 bytes(volume.capacity_bytes),
                 known(format!("{}/s", words::signed_bytes(volume.fill_bytes_per_s))),
                 known(full),
-                known(format!("{}/{}", volume.leaders, volume.replicas)),
-                row.replicas_behind.to_string(),
-                known(volume.refused_total.to_string()),
             ];
             if wide {
                 cells.extend([
+                    known(format!("{} of {}", volume.leaders, volume.replicas)),
+                    known(volume.refused_total.to_string()),
                     inodes,
                     bytes(volume.pending_bytes),
                     bytes(volume.preallocated_unused_bytes),
@@ -278,11 +302,21 @@ fn table_of(volumes: &[Row], wide: bool) -> String {
         })
         .collect();
     let mut header = vec![
-        "spu", "volume", "level", "not free", "free", "ours", "capacity", "fills", "full in", "led",
-        "behind", "refused",
+        "spu",
+        "volume",
+        "level",
+        "used",
+        "free",
+        "plimsoll",
+        "other files",
+        "capacity",
+        "growth",
+        "full in",
     ];
     if wide {
         header.extend([
+            "leads",
+            "refusals",
             "inodes free",
             "pending",
             "preallocated",
@@ -295,7 +329,7 @@ fn table_of(volumes: &[Row], wide: bool) -> String {
             "id",
         ]);
     }
-    header.push("why");
+    header.push("note");
     table(&header, &rows) + MARKS
 }
 
@@ -316,21 +350,17 @@ fn narrow_table(volumes: &[Row], columns: Option<usize>) -> String {
                 bytes(volume.free_bytes),
                 bytes(volume.capacity_bytes),
                 known(volume, crate::volume::full_in(volume)),
-                known(volume, format!("{}/{}", volume.leaders, volume.replicas)),
             ]
         })
         .collect();
-    let header = ["spu", "level", "not free", "free", "of", "full in", "led"];
+    let header = ["spu", "level", "used", "free", "of", "full in"];
     let lines = table(&header, &rows);
     let mut lines = lines.lines();
     let mut text = lines.next().unwrap_or_default().to_owned() + "\n";
     for (line, row) in lines.zip(volumes) {
-        let Row { volume, replicas_behind, .. } = row;
-        let behind = (*replicas_behind > 0).then(|| format!("{replicas_behind} replicas behind"));
-        let why = [behind.unwrap_or_default(), row.why()];
-        let why = why.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>().join(", ");
+        let why = row.why();
         let why = if why.is_empty() { why } else { format!(": {why}") };
-        let detail = format!("     {}{why}\n", volume.path);
+        let detail = format!("     {}{why}\n", row.volume.path);
         text.push_str(&format!("{line}\n{}", width::fitted(&detail, columns, 7)));
     }
     text + MARKS
@@ -362,7 +392,6 @@ mod tests {
             "/var/lib/plimsoll/data: 3 replicas behind, disk full: bytes",
             "59 min 59 s",
             "1023GiB",
-            "0/0",
         ] {
             assert!(text.contains(word), "it lacks {word}:\n{text}");
         }

@@ -1,20 +1,22 @@
 //! `plimsoll disk plan` and `plimsoll disk reclaim`.
 
 use clap::Args;
-use plimsoll_advice::reclaim::{Committed, Plan, committed_for};
+use plimsoll_advice::health::{self, Finding, Subject};
+use plimsoll_advice::reclaim::{Chosen, Committed, Plan, committed_for};
 use plimsoll_advice::remedies::{self, Remedy};
 use plimsoll_advice::savings::{self, Saving};
 use plimsoll_advice::typed::Typed;
 use plimsoll_client::GroupError;
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::v1::SpaceHold;
 use serde::Serialize;
 
 use super::{VolumeArgs, chosen};
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
-use crate::output::{ShowArgs, print, say, table};
+use crate::output::{ShowArgs, print_wide, say, table};
 
 #[derive(Debug, Args)]
 pub(super) struct PlanArgs {
@@ -54,63 +56,91 @@ struct Plans {
 }
 
 #[derive(Serialize)]
-struct Advised {
+pub(super) struct Advised {
     #[serde(flatten)]
-    plan: Plan,
+    pub(super) plan: Plan,
+    /// The finding of `cluster health` about the room on this volume.
+    pub(super) finding: Option<Finding>,
     /// Changes that would free room now.
-    remedies: Vec<Remedy>,
+    pub(super) remedies: Vec<Remedy>,
     /// Command that lets a read-only volume take records for a while.
-    borrow: Option<Typed>,
+    pub(super) borrow: Option<Typed>,
     /// Topics that would take less room with compression.
-    savings: Vec<Saving>,
+    pub(super) savings: Vec<Saving>,
+    /// The text leaves out smaller amounts.
+    #[serde(skip)]
+    pub(super) worthwhile_bytes: u64,
+}
+
+/// The first finding about a volume.
+pub(super) fn finding_of(findings: &[Finding], volume: &Chosen) -> Option<Finding> {
+    let subject = Subject::Volume(volume.spu.0, volume.path.clone());
+    let mut of_room = findings.iter().filter(|finding| finding.code.starts_with("DISK_"));
+    of_room.find_map(|finding| finding.about(|case| case.subject == subject))
 }
 
 impl Advised {
-    fn text(&self) -> String {
-        let lines = self.remedies.iter().map(|it| {
-            format!("to free about {}, {}:\n  {}\n", ByteSize(it.frees_bytes), it.what, it.command)
-        });
-        let hint = if self.remedies.is_empty() {
-            ""
-        } else {
-            "add --dry-run to see the records that a command deletes\n"
+    /// Without `wide`, a volume that has no problem gets no advice to delete records.
+    pub(super) fn text(&self, wide: bool) -> String {
+        let is_needed = self.finding.is_some() || self.plan.missing_bytes > 0;
+        let mut text = self.state() + &deletions(&self.plan);
+        let is_shown = |bytes: u64| wide || (is_needed && bytes >= self.worthwhile_bytes);
+        let cleanings = self.plan.cleanings.iter().filter(|log| is_shown(log.bytes));
+        text.extend(cleanings.map(|log| log.line() + ".\n"));
+        let holds = self.plan.holds.iter().filter(|held| is_shown(held.bytes)).take(HOLDS_SHOWN);
+        // The remedies below lower the limits.
+        let holds = holds.filter(|held| wide || held.hold != SpaceHold::Retention.name());
+        text.extend(holds.map(|held| held.line() + ".\n"));
+        let remedies: Vec<_> = self.remedies.iter().filter(|it| is_shown(it.frees_bytes)).collect();
+        for remedy in &remedies {
+            text += &format!(
+                "To free about {}, {}:\n  {}\n",
+                ByteSize(remedy.frees_bytes),
+                remedy.what,
+                remedy.command
+            );
+        }
+        if !remedies.is_empty() {
+            text += "Add --dry-run to see the records that a command deletes.\n";
+        } else if is_needed {
+            text += "No deletion or move of records would free enough to matter.\n";
+        }
+        text.extend(self.borrow.iter().map(|command| format!("{BORROW}:\n  {command}\n")));
+        let helps =
+            |saving: &&Saving| saving.bytes.saturating_sub(saving.compressed_bytes) >= self.worthwhile_bytes;
+        for saving in self.savings.iter().filter(|saving| wide || helps(saving)) {
+            text += &format!("For later: {}:\n  {}\n", saving.in_words(), saving.command);
+        }
+        text
+    }
+
+    fn state(&self) -> String {
+        let plan = &self.plan;
+        let (free, capacity) = (ByteSize(plan.free_bytes), ByteSize(plan.capacity_bytes));
+        let state = match &self.finding {
+            Some(finding) if !finding.way_out.ends_with(&finding.next) => {
+                return format!("{}\n{}\n", finding.summary, finding.way_out);
+            }
+            Some(finding) => finding.summary.clone(),
+            None => format!("{} on node {} has {free} of {capacity} free.", plan.volume, plan.spu),
         };
-        let savings =
-            self.savings.iter().map(|saving| format!("{}:\n  {}\n", saving.in_words(), saving.command));
-        let borrow =
-            self.borrow.as_ref().map_or_else(String::new, |command| format!("{BORROW}:\n  {command}\n"));
-        text(&self.plan) + &borrow + &lines.collect::<String>() + hint + &savings.collect::<String>()
+        match &plan.recovery {
+            Some(recovery) => format!("{state}\nThe disk {recovery}.\n"),
+            None if plan.missing_bytes > 0 => {
+                format!("{state}\nIt needs {} more than reclaim may delete.\n", ByteSize(plan.missing_bytes))
+            }
+            None => state + "\n",
+        }
     }
 }
 
-const BORROW: &str = "if a consumer must write before it can commit, let the volume take records for a while";
-/// If other files use more than this part of the capacity (one tenth), the plan mentions them.
-const OTHERS_PART: u64 = 10;
+const BORROW: &str = "If a consumer must write before it can commit, let the disk take records for a while";
 /// Number of holds that the text names.
 const HOLDS_SHOWN: usize = 8;
 
-fn text(plan: &Plan) -> String {
-    let mut text = format!(
-        "spu {} {}: {} of {} free; {} in {} segments would be deleted",
-        plan.spu,
-        plan.volume,
-        ByteSize(plan.free_bytes),
-        ByteSize(plan.capacity_bytes),
-        ByteSize(plan.bytes),
-        plan.segments
-    );
-    if plan.missing_bytes > 0 {
-        let missing = ByteSize(plan.missing_bytes);
-        text.push_str(&format!("; the target needs {missing} more, but nothing else may be deleted"));
-    }
-    text.push('\n');
-    text.extend(plan.recovery.iter().map(|words| format!("the volume {words}\n")));
-    if let Some(others) = plan.others_bytes.filter(|bytes| *bytes > plan.capacity_bytes / OTHERS_PART) {
-        text.push_str(&format!(
-            "other files take {} there: Plimsoll can't delete them; find them on that host with `du -xh`\n",
-            ByteSize(others)
-        ));
-    }
+/// The records that reclaim would delete, and the groups that have not read them.
+fn deletions(plan: &Plan) -> String {
+    let mut text = String::new();
     if !plan.logs.is_empty() {
         let rows: Vec<Vec<String>> = plan
             .logs
@@ -138,11 +168,7 @@ fn text(plan: &Plan) -> String {
             "records",
             "unread by groups",
         ];
-        text.push_str(&table(&header, &rows));
-    }
-    text.extend(plan.cleanings.iter().map(|log| log.line() + "\n"));
-    if plan.missing_bytes > 0 {
-        text.extend(plan.holds.iter().take(HOLDS_SHOWN).map(|held| held.line() + "\n"));
+        text = format!("Reclaim would delete {}:\n{}", ByteSize(plan.bytes), table(&header, &rows));
     }
     text.push_str(&readers_table(plan));
     text
@@ -190,6 +216,9 @@ pub(super) async fn plan(args: PlanArgs, host: &Host) -> Outcome {
         }
     }
     let committed = told(committed_for(&client, answers.iter().map(|(_, answer)| answer)).await);
+    // The plans come from the nodes, and are useful without the findings.
+    let findings =
+        Box::pin(health::look(&client, host)).await.map(|looked| looked.findings).unwrap_or_default();
     let mut plans = Plans { volumes: Vec::new() };
     for (volume, answer) in answers {
         let mut remedies = Box::pin(remedies::find(&client, &volume)).await?;
@@ -200,13 +229,17 @@ pub(super) async fn plan(args: PlanArgs, host: &Host) -> Outcome {
             *command = args.cluster.typed([command.clone()]).unwrap_or_default().into();
         }
         plans.volumes.push(Advised {
+            worthwhile_bytes: remedies::worthwhile_bytes(&answer),
             plan: Plan::new(&volume, answer, &image, committed.as_ref()),
+            finding: finding_of(&findings, &volume),
             remedies,
             borrow,
             savings,
         });
     }
-    print(args.show, &plans, |plans| plans.volumes.iter().map(Advised::text).collect::<Vec<_>>().join("\n"))?;
+    print_wide(args.show, &plans, |plans, wide| {
+        plans.volumes.iter().map(|volume| volume.text(wide)).collect::<Vec<_>>().join("\n")
+    })?;
     // Each error was reported above, and the other plans were printed.
     last.map_or(Ok(()), |error| Err(Failure { message: String::new(), ..Failure::from(error) }))
 }
@@ -253,7 +286,7 @@ pub(super) async fn reclaim(args: ReclaimArgs, host: &Host) -> Outcome {
 mod tests {
     use std::collections::BTreeMap;
 
-    use plimsoll_advice::reclaim::{Chosen, Reader};
+    use plimsoll_advice::reclaim::Reader;
     use plimsoll_client::{
         MetadataImage, Offset, PartitionId, PlanReclaimResponse, ReclaimOfLog, SpuId, TopicId,
     };
@@ -289,23 +322,6 @@ mod tests {
     }
 
     #[test]
-    fn what_others_take_is_said_to_be_theirs() {
-        let volume = Chosen { spu: SpuId(1), volume_id: bytes::Bytes::new(), path: "/a".to_owned() };
-        let answer = |used_bytes| PlanReclaimResponse {
-            capacity_bytes: 100 << 20,
-            free_bytes: 5 << 20,
-            used_bytes,
-            ..Default::default()
-        };
-        let text = |used| text(&Plan::new(&volume, answer(used), &MetadataImage::empty(), None));
-        assert!(text(15 << 20).contains("other files take 80MiB"), "{}", text(15 << 20));
-        // Few bytes of others, and a node that does not report its own bytes.
-        for used in [90 << 20, 0] {
-            assert!(!text(used).contains("other files"), "{}", text(used));
-        }
-    }
-
-    #[test]
     fn each_group_is_named_with_what_it_would_lose() {
         let plan = plan(20, &[("behind", 20), ("done", 150), ("half", 125)]);
         let reader = |group: &str, committed, unread_records| Reader {
@@ -315,7 +331,7 @@ mod tests {
         };
         let expected = [reader("behind", 20, 50), reader("half", 125, 25)];
         assert_eq!(plan.logs[0].groups.as_deref(), Some(&expected[..]));
-        let text = text(&plan);
+        let text = deletions(&plan);
         assert!(text.contains("\nbehind ") && !text.contains("\ndone "), "{text}");
     }
 }

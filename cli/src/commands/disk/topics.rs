@@ -40,9 +40,15 @@ pub(super) fn table_of(topics: &[Taken], now_ms: u64, wide: bool) -> String {
         let bytes = rest.iter().map(|topic| topic.disk_bytes).sum();
         let fills = rest.iter().map(|topic| topic.fill_bytes_per_s).sum();
         let since_ms = rest.iter().filter_map(|topic| topic.readable_since_ms).max();
-        rows.push(row(format!("({} smaller ones)", rest.len()), replicas, bytes, fills, since_ms));
+        rows.push(row(
+            format!("({})", words::counted(rest.len(), "smaller one")),
+            replicas,
+            bytes,
+            fills,
+            since_ms,
+        ));
     }
-    format!("\n{}", table(&["topic", "replicas", "on disk", "share", "fills", "back to"], &rows))
+    format!("\n{}", table(&["topic", "replicas", "on disk", "share", "written", "keeps the last"], &rows))
 }
 
 #[cfg(test)]

@@ -94,7 +94,7 @@ impl Remote {
         self.checks.extend(super::limits::checks(&topics, status));
         for finding in &looked.findings {
             let (name, found) = (finding.code.to_owned(), finding.summary.clone());
-            let remedy = format!("{}; `plimsoll health explain {}`", finding.next, finding.code);
+            let remedy = finding.way_out.clone();
             self.checks.push(match health::verdict(std::slice::from_ref(finding)) {
                 health::Verdict::Ok => Check::pass(name, found),
                 health::Verdict::Degraded => Check::warn(name, found, remedy),

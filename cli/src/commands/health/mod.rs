@@ -1,9 +1,10 @@
-//! Health of a cluster: first a verdict, then each problem with its members, its start and a remedy.
+//! Health of a cluster: its verdict and findings, and the commands that explain and mute a code.
 
 mod mute;
+pub(crate) mod screen;
 
 use clap::{Args, Subcommand};
-use plimsoll_advice::health::{self, CODES, Code, Incident, Looked, Page, incidents};
+use plimsoll_advice::health::{self, CODES, Code, Looked, Page};
 pub(crate) use plimsoll_advice::health::{Finding, Verdict, look, verdict};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
@@ -13,7 +14,7 @@ use crate::change::{Change, ChangeArgs};
 use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{self, Failure, Outcome};
 use crate::given;
-use crate::output::{Colour, ShowArgs, paint, print, print_wide, table};
+use crate::output::{ShowArgs, print, print_wide, table};
 use crate::words;
 use mute::Mutes;
 
@@ -187,80 +188,17 @@ pub(crate) async fn cluster_health(args: QueryArgs, host: &Host) -> Outcome {
         stale: status.stale,
         findings,
     };
-    print_wide(args.show, &report, |report, wide| text(report, wide, now))?;
+    print_wide(args.show, &report, |report, wide| {
+        let stale =
+            if report.stale { "This answer may be old, because its controller does not lead.\n" } else { "" };
+        screen::health(&report.findings, screen::View::new(wide, now)) + stale
+    })?;
     match report.verdict {
         Verdict::Ok => Ok(()),
         Verdict::Degraded => Err(Failure::silent(exit::Code::Degraded)),
         Verdict::Critical => Err(Failure::silent(exit::Code::Critical)),
     }
 }
-
-fn text(report: &Report, wide: bool, now_ms: u64) -> String {
-    let mut text = match report.verdict {
-        Verdict::Ok => paint(Colour::Green, "OK"),
-        Verdict::Degraded => paint(Colour::Yellow, "DEGRADED"),
-        Verdict::Critical => paint(Colour::Red, "CRITICAL"),
-    };
-    let incidents = incidents(&report.findings);
-    match (report.verdict, incidents.iter().filter(|incident| !incident.is_muted()).count()) {
-        (Verdict::Ok, 0) => text.push_str("  nothing is wrong"),
-        (_, 1) => text.push_str("  1 finding"),
-        (_, counted) => text.push_str(&format!("  {counted} findings")),
-    }
-    if report.stale {
-        text.push_str(" (from a controller that does not lead: it may be old)");
-    }
-    text.push('\n');
-    for incident in &incidents {
-        text.push_str(&incident_text(incident, wide, now_ms));
-    }
-    text
-}
-
-fn incident_text(incident: &Incident<'_>, wide: bool, now_ms: u64) -> String {
-    let cause = incident.cause;
-    let shown = if wide { usize::MAX } else { MEMBERS };
-    let mut text =
-        format!("\n{}\n  {}\n{}", heading(cause, now_ms), cause.summary, members(cause, shown, "    "));
-    for consequence in &incident.consequences {
-        text.push_str(&format!(
-            "  causes: {}\n          {}\n",
-            heading(consequence, now_ms),
-            consequence.summary
-        ));
-        if wide {
-            text.push_str(&members(consequence, shown, "            "));
-        }
-    }
-    if let Some(page) = Code::named(cause.code).map(Code::page) {
-        text.push_str(&format!("  effect: {}\n  remedy: {}\n", page.effect, page.remedy));
-    }
-    text + &format!("  next:   {}\n", cause.next)
-}
-
-fn heading(finding: &Finding, now_ms: u64) -> String {
-    let since = finding.since_ms.map(|since| words::span(now_ms.saturating_sub(since)));
-    let since = since.map(|since| format!(" for {since}")).unwrap_or_default();
-    let muted = finding.muted_until_ms.map(|until| words::span(until.saturating_sub(now_ms)));
-    let muted = muted.map(|left| format!(", muted for {left} more")).unwrap_or_default();
-    format!("{} ({}{since}{muted})", finding.code, finding.severity.name())
-}
-
-/// One line for each of the first members. Empty for a single one, which the summary names.
-fn members(finding: &Finding, shown: usize, indent: &str) -> String {
-    if finding.members.len() < 2 {
-        return String::new();
-    }
-    let lines = finding.members.iter().take(shown);
-    let text: String = lines.map(|member| format!("{indent}{}: {}\n", member.name, member.detail)).collect();
-    match finding.members.len().saturating_sub(shown) {
-        0 => text,
-        more => format!("{text}{indent}and {more} more; -o wide shows all\n"),
-    }
-}
-
-/// Number of members shown for each finding.
-const MEMBERS: usize = 5;
 
 #[cfg(test)]
 mod tests {

@@ -91,6 +91,10 @@ mod tests {
             let mut findings = [Finding {
                 code: Code::SpuOffline.name(),
                 severity: Severity::Critical,
+                title: String::new(),
+                effect: String::new(),
+                cause: String::new(),
+                way_out: String::new(),
                 summary: String::new(),
                 members: Vec::new(),
                 since_ms: None,

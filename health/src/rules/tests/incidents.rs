@@ -81,7 +81,12 @@ fn a_dead_node_is_one_page_but_hides_no_copy_that_is_missing_elsewhere() {
     require_both_copies(&mut world);
     add_partition(&mut world, 2, &[]);
     assert_eq!(shown(&world)[1], ["PARTITION_BELOW_MIN_IN_SYNC"]);
-    assert!(world.findings().iter().any(|finding| finding.summary.starts_with("orders/2 and 1 more")));
+    assert!(
+        world
+            .findings()
+            .iter()
+            .any(|finding| finding.cause.starts_with("orders/2 has") && finding.members.len() == 2)
+    );
     assert_eq!(sent(&world, &committed), ["SPU_OFFLINE spu 1", "PARTITION_BELOW_MIN_IN_SYNC the cluster"]);
 }
 
@@ -112,7 +117,7 @@ fn a_replica_that_a_move_adds_is_no_missing_copy() {
     world.partition().reassignment = Some(Reassignment { from, to, ..Default::default() });
     assert_eq!(world.findings(), []);
     world.partition().in_sync = vec![1];
-    assert_eq!(world.findings()[0].summary, "orders/0: 1 of 2 replicas in sync (spu 1)");
+    assert_eq!(world.findings()[0].cause, "orders/0 has 1 of 2 replicas in sync (node 1).");
 }
 
 #[test]
@@ -123,7 +128,7 @@ fn a_raised_level_is_no_finding_while_the_volume_has_room() {
         world.facts().forecast = Some(VolumeForecast::default());
         assert_eq!(world.findings(), []);
         world.facts().forecast.get_or_insert_default().read_only_in_ms = Some(60_000);
-        assert_eq!(shown(&world), [["DISK_NEARFULL", "RECLAIM_CANNOT_KEEP_UP"]]);
+        assert_eq!(shown(&world), [["DISK_FILLS_SOON"]]);
     }
 }
 
@@ -149,9 +154,9 @@ fn the_volumes_of_a_group_are_one_member_and_its_lag_stands_beneath_its_loss() {
     world.status.spus.iter_mut().for_each(|spu| spu.volumes[0].groups = vec![lost.clone()]);
     assert_eq!(shown(&world), [["UNREAD_RECORDS_DELETED", "GROUP_LAG"]]);
     let findings = world.findings();
-    assert_eq!(findings[0].summary, "billing: 80 records of orders were deleted before it read them");
+    assert_eq!(findings[0].cause, "Topic orders has deleted 80 records that the group had not read.");
     assert_eq!(findings[0].next, "plimsoll group describe billing");
-    assert_eq!(findings[1].summary, "billing: 15 min 0 s behind in orders, 0 records unread");
+    assert_eq!(findings[1].cause, "It is 15 min 0 s behind in orders, with 0 unread records.");
     world.topics.clear();
     assert_eq!(world.findings(), [], "a deleted topic can't be read any more");
 }

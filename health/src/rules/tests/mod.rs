@@ -227,7 +227,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.status.controllers[1].reachable = false;
         }),
         (Code::ControllerDown, |w| w.status.controllers[1].reachable = false),
-        (Code::ControllerFailed, |w| {
+        (Code::ControllerDown, |w| {
             w.status.controllers[1].reachable = false;
             w.status.controllers[1].failure = "its data directory was replaced".to_owned();
         }),
@@ -236,7 +236,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::SpuOffline, go_offline),
         (Code::SpuOutOfService, |w| w.info().duty = SpuDuty::Cordoned.into()),
         (Code::SpuSuspect, |w| w.info().state = SpuState::Suspect.into()),
-        (Code::SpuStalled, |w| w.info().volumes[0].state = VolumeState::Stalled.into()),
+        (Code::VolumeStalled, |w| w.info().volumes[0].state = VolumeState::Stalled.into()),
         (Code::MemoryLow, |w| w.status.spus[0].process = Some(memory(MemoryLevel::Pressure))),
         (Code::MemoryCritical, |w| w.status.spus[0].process = Some(memory(MemoryLevel::Critical))),
         (Code::OpenFiles, |w| w.status.spus[0].process = Some(files(1000))),
@@ -261,12 +261,11 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::DeadLettersWait, |w| queue(w).waiting.get_or_insert_default().waited_ms = 10_000),
         (Code::JobsDropped, |w| queue(w).counts.get_or_insert_default().dropped_exhausted = 1),
         (Code::JobsDropped, |w| queue(w).counts.get_or_insert_default().letters_given_up = 1),
-        (Code::JobsRejected, |w| queue(w).counts.get_or_insert_default().dropped_rejected = 1),
         (Code::Watchdog, |w| {
             w.receivers.push(AlertReceiver { failure: "no answer".to_owned(), ..Default::default() })
         }),
         (Code::VolumeFailed, fail_volume),
-        (Code::VolumeMissing, |w| {
+        (Code::VolumeFailed, |w| {
             fail_volume(w);
             w.facts().missing = true;
         }),
@@ -276,7 +275,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.info().volumes[0].state = VolumeState::Stalled.into();
         }),
         (Code::ObjectStoreFailed, |w| w.facts().remote.get_or_insert_default().failure = "503".to_owned()),
-        (Code::OldRecordsWait, |w| {
+        (Code::ObjectStoreFailed, |w| {
             w.facts().remote.get_or_insert_default().failure = "503".to_owned();
             w.topics[0].config.get_or_insert_default().remote_storage = true;
             w.partition().remote.get_or_insert_default().end = 1;
@@ -287,7 +286,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::TopicFillsDisk, |w| {
             w.status.spus.iter_mut().for_each(|spu| spu.volumes[0].runaways.push(runaway()));
         }),
-        (Code::DiskInodes, |w| level(w, DiskLevel::Reclaim, DiskCause::Inodes, 60 * GIB)),
+        (Code::DiskNearFull, |w| level(w, DiskLevel::Reclaim, DiskCause::Inodes, 60 * GIB)),
         (Code::DiskNearFull, |w| level(w, DiskLevel::Reclaim, DiskCause::Bytes, 14 * GIB)),
         (Code::DiskFillsSoon, |w| w.facts().forecast.get_or_insert_default().read_only_in_ms = Some(60_000)),
         (Code::ReclaimBlocked, |w| {
@@ -316,7 +315,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.partition().replicas.truncate(1);
         }),
         (Code::TopicFewCopies, |w| w.topics[0].config.as_mut().expect("made with one").replicas = 1),
-        (Code::FewRacks, |w| w.racks(&["a", "a"])),
+        (Code::TopicFewCopies, |w| w.racks(&["a", "a"])),
         (Code::RackShared, |w| {
             for spu_id in [3, 4] {
                 let mut spu = w.status.spus[1].clone();
@@ -356,24 +355,15 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             });
         }),
         (Code::OffsetsNearFull, |w| (w.facts().offsets_bytes, w.facts().offsets_limit_bytes) = (80, 100)),
-        (Code::TransactionalIdsCrowded, |w| {
-            let facts = w.facts();
-            (facts.offsets_bytes, facts.transactional_id_bytes, facts.offsets_limit_bytes) = (50, 40, 100);
-        }),
         (Code::CompactionNotStarted, |w| {
             w.topics[0].config.get_or_insert_default().needs_keys = true;
-        }),
-        (Code::TombstonesHeld, |w| {
-            let cleaning = Some(Cleaning { tombstones_held_by: 2, ..Default::default() });
-            let log = CleaningOfLog { topic_id: vec![9; 16].into(), cleaning, ..Default::default() };
-            w.facts().cleaning.get_or_insert_default().held.push(log);
         }),
         (Code::CleaningStopped, |w| {
             let log =
                 plimsoll_proto::v1::StoppedCleaning { topic_id: vec![9; 16].into(), ..Default::default() };
             w.facts().cleaning.get_or_insert_default().stopped.push(log);
         }),
-        (Code::TransactionUndecided, |w| {
+        (Code::RecordsLost, |w| {
             damage(w, 0, DamagedReplica { lost: true, undecided_transactions: 1, ..lacking(40, 80) });
         }),
         (Code::TopicNearLimit, |w| w.facts().held_topics = vec![held(false)]),
@@ -390,7 +380,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         }),
         (Code::TransactionOpen, |w| w.facts().open_transactions = vec![open_for(899_999)]),
         (Code::TransactionOld, |w| w.facts().open_transactions = vec![open_for(900_000)]),
-        (Code::ReplicaRepair, |w| damage(w, 0, lacking(40, 80))),
+        (Code::ReplicaDamaged, |w| damage(w, 0, lacking(40, 80))),
         (Code::ClusterHeadroom, |w| w.facts().used_bytes = 51 * GIB),
         (Code::ClocksDiffer, |w| w.status.spus[0].clock_ahead_ms = -300_001),
         (Code::ClocksDiffer, |w| {
@@ -413,9 +403,6 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         assert!(found.contains(&code.name()), "{code:?}: {found:?}");
         let with = match code {
             Code::ReclaimBlocked | Code::ReclaimCannotKeepUp => vec!["DISK_NEARFULL"],
-            Code::TransactionUndecided => vec!["RECORDS_LOST"],
-            Code::SpuStalled => vec!["VOLUME_STALLED"],
-            Code::OldRecordsWait => vec!["OBJECT_STORE_FAILED"],
             Code::PartitionRefuses => vec!["DISK_FULL"],
             _ => Vec::new(),
         };
@@ -434,7 +421,11 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         };
         assert_eq!(verdict(&findings), expected, "{code:?}");
         for finding in findings {
-            assert!(!finding.members.is_empty() && !finding.summary.is_empty(), "{finding:?}");
+            for sentence in [&finding.title, &finding.effect] {
+                let is_whole = sentence.starts_with(char::is_uppercase) && sentence.ends_with('.');
+                assert!(is_whole && !sentence.contains(['{', '|', '}']), "{finding:?}");
+            }
+            assert!(!finding.cause.is_empty() && !finding.way_out.ends_with(':'), "{finding:?}");
             for word in ["SPU", " ID", "TOPIC", "PARTITION", "GROUP"] {
                 assert!(!finding.next.contains(word), "{finding:?}");
             }
@@ -474,21 +465,6 @@ fn a_full_follower_makes_its_partition_refuse_only_if_the_minimum_needs_it() {
 }
 
 #[test]
-fn a_disk_that_is_full_of_live_keys_gets_no_advice_to_trim() {
-    let mut world = well();
-    world.topics[0].config.get_or_insert_default().needs_keys = true;
-    let facts = world.facts();
-    (facts.level, facts.reclaim_missing_bytes) = (DiskLevel::ReadOnly.into(), GIB);
-    facts.cleaning =
-        Some(VolumeCleaning { bytes: GIB, waits_for: CleaningWait::Records.into(), ..Default::default() });
-    let findings = world.findings();
-    for code in ["DISK_FULL", "RECLAIM_BLOCKED"] {
-        let summary = &findings.iter().find(|finding| finding.code == code).expect(code).summary;
-        assert!(summary.ends_with("compacted topics take 1GiB: only live keys are left"), "{summary}");
-    }
-}
-
-#[test]
 fn a_topic_that_fills_several_disks_is_one_member_with_its_hold() {
     let mut world = well();
     for facts in world.status.spus.iter_mut().flat_map(|spu| &mut spu.volumes) {
@@ -501,9 +477,9 @@ fn a_topic_that_fills_several_disks_is_one_member_with_its_hold() {
         });
     }
     let [finding] = &world.findings()[..] else { panic!("{:?}", world.findings()) };
-    let told = "orders: refused on spu 1 /data and 1 more volume: it has grown; its records are not read by an active group";
-    assert!(finding.summary.starts_with(told), "{}", finding.summary);
-    assert_eq!(finding.next, "plimsoll topic describe orders");
+    assert_eq!(finding.cause, "It is refused on /data of node 1 and 1 more disk: it has grown.");
+    assert!(finding.way_out.starts_with("Its records are not read by an active group"), "{finding:?}");
+    assert_eq!(finding.next, "plimsoll disk plan --spu 1");
 }
 
 #[test]
@@ -516,11 +492,11 @@ fn a_finding_about_a_refused_topic_tells_what_its_producers_get_and_names_them()
     world.status.spus[1].volumes[0].clients.push(named);
     world.facts().runaways.push(runaway());
     let figures = ": it has grown";
-    let writers = "; it is written by app";
+    let writers = "; it is written by app.";
     let findings = world.findings();
     let [nearly_full] = &findings[..] else { panic!("{findings:?}") };
     assert_eq!(nearly_full.code, "DISK_NEARFULL");
-    let told = format!("; only other replicas take the records of topic orders{figures}{writers}");
+    let told = format!(" Only other replicas take the records of topic orders{figures}{writers}");
     assert!(nearly_full.summary.ends_with(&told), "{findings:?}");
 
     world.partition().in_sync = vec![1];
@@ -530,43 +506,57 @@ fn a_finding_about_a_refused_topic_tells_what_its_producers_get_and_names_them()
 }
 
 #[test]
-fn a_blocked_reclaim_names_other_files_and_the_holds() {
-    let mut world = well();
-    level(&mut world, DiskLevel::Throttle, DiskCause::Bytes, 9 * GIB);
-    let facts = world.facts();
-    facts.reclaim_missing_bytes = GIB;
-    facts.holds.push(HeldSpace {
-        topic_id: runaway().topic_id,
-        hold: SpaceHold::Upload.into(),
-        bytes: GIB,
-        trimmable_bytes: 0,
-    });
-    let findings = world.findings();
-    let summary =
-        &findings.iter().find(|finding| finding.code == "RECLAIM_BLOCKED").expect("blocked").summary;
-    let told = "; other files take 61GiB; orders keeps 1GiB of records that are not uploaded yet: check the";
-    assert!(summary.contains(told) && !summary.contains("--on-pressure"), "{summary}");
-}
-
-#[test]
-fn a_topic_that_is_tiny_beside_the_missing_room_gets_no_advice() {
-    for (missing_bytes, is_named) in [(10 * GIB, false), (100 << 20, true)] {
+fn the_cause_of_a_full_disk_is_what_has_grown() {
+    let grown = |topic_id: &[u8], bytes, is_expected| {
+        Some(VolumeGrower { topic_id: topic_id.to_vec().into(), bytes, is_expected })
+    };
+    let sizes = "Other programs' files take 19GiB, and Plimsoll 80GiB.";
+    for (grower, cause, advice) in [
+        (grown(&[], 14 * GIB, false), "Other programs' files take 19GiB, and have grown by 14GiB.", "du -x"),
+        (grown(&[9; 16], 14 * GIB, false), "Topic orders has grown by 14GiB.", "plimsoll disk plan"),
+        (grown(&[9; 16], GIB, false), sizes, "plimsoll disk plan"),
+        (grown(&[9; 16], 14 * GIB, true), sizes, "plimsoll disk plan"),
+        (None, sizes, "plimsoll disk plan"),
+    ] {
         let mut world = well();
         level(&mut world, DiskLevel::ReadOnly, DiskCause::Bytes, GIB);
         let facts = world.facts();
-        facts.read_only_exit_bytes = GIB + missing_bytes;
-        facts.reclaim_missing_bytes = 100 * GIB;
-        let hold = SpaceHold::Retention.into();
-        facts.holds.push(HeldSpace {
-            topic_id: runaway().topic_id,
-            hold,
-            bytes: 1 << 20,
-            trimmable_bytes: 0,
-        });
-        let findings = world.findings();
-        let blocked = findings.iter().find(|finding| finding.code == "RECLAIM_BLOCKED").expect("blocked");
-        assert_eq!(blocked.summary.contains("lower its retention"), is_named, "{}", blocked.summary);
+        (facts.used_bytes, facts.read_only_exit_bytes, facts.grower) = (80 * GIB, 3 * GIB, grower);
+        let full = world.findings().remove(0);
+        assert_eq!(full.cause, format!("/data has 1GiB of 100GiB free. {cause}"));
+        assert!(full.way_out.starts_with("Free 2GiB there") && full.way_out.contains(advice), "{full:?}");
     }
+}
+
+#[test]
+fn a_finding_about_one_of_its_disks_has_the_words_of_that_disk() {
+    let mut world = well();
+    for (spu, free_bytes) in world.status.spus.iter_mut().zip([12 * GIB, 13 * GIB]) {
+        (spu.volumes[0].level, spu.volumes[0].free_bytes) = (DiskLevel::Reclaim.into(), free_bytes);
+    }
+    let both = world.findings().remove(0);
+    assert!(
+        both.summary.starts_with("The disks of node 1 and node 2 are nearly full. node 1: /data has 12GiB")
+    );
+    let second = both.about(|case| case.subject.spu() == Some(2)).expect("it is a member");
+    assert!(second.summary.starts_with("The disk of node 2 is nearly full. /data has 13GiB"), "{second:?}");
+    assert_eq!(both.about(|case| case.subject.spu() == Some(3)), None);
+}
+
+#[test]
+fn a_hung_disk_is_dated_by_its_event_and_not_by_its_level() {
+    let mut world = well();
+    world.facts().since_ms = 131_000;
+    world.info().volumes[0].state = VolumeState::Stalled.into();
+    let (kind, volume_id) = ("volume_state".to_owned(), vec![1; 16].into());
+    world.events.push(ClusterEvent {
+        kind,
+        spu_id: 1,
+        volume_id,
+        time_ms: NOW - 35_000,
+        ..Default::default()
+    });
+    assert_eq!(world.findings()[0].since_ms, Some(NOW - 35_000));
 }
 
 #[test]
@@ -575,7 +565,7 @@ fn a_node_that_waits_for_its_only_disk_is_told_by_that_disk() {
     let mut world = well();
     go_offline(&mut world);
     world.facts().missing = true;
-    assert_eq!(codes(&world), ["VOLUME_MISSING"]);
+    assert_eq!(codes(&world), ["VOLUME_FAILED"]);
     assert_eq!(world.findings()[0].next, "plimsoll disk replace --spu 1 --dry-run");
     // With another volume the node would have registered. So its report is from before it stopped.
     let other = VolumeFacts { volume_id: vec![2; 16].into(), ..Default::default() };
@@ -603,7 +593,7 @@ fn many_members_are_one_finding_since_the_first_of_them() {
     let findings = world.findings();
     assert_eq!(findings.len(), 1);
     assert_eq!(findings[0].since_ms, Some(NOW - 5000));
-    assert_eq!(findings[0].summary, "orders/0 and 1 more: 1 of 2 replicas in sync (spu 2)");
+    assert_eq!(findings[0].summary, "Partitions lack a copy. orders/0 has 1 of 2 replicas in sync (node 2).");
     assert_eq!(findings[0].next, "plimsoll topic describe orders");
 }
 
@@ -619,8 +609,8 @@ fn stopped_replicas_are_named_and_those_without_a_name_are_counted() {
     assert_eq!((finding.code, finding.since_ms), ("REPLICA_STOPPED", Some(NOW - 60_000)));
     assert_eq!(finding.next, "plimsoll partition elect orders/0 --to 1 --dry-run");
     let members: Vec<_> = finding.members.iter().map(|m| (m.name.as_str(), m.detail.as_str())).collect();
-    let why = "stopped in epoch 7: leader spu 2 would truncate it to offset 40, but all records below 42 are committed";
-    assert_eq!(members, [("orders/0 on spu 1", why), ("spu 1 /data", "3 more are stopped")]);
+    let why = "orders/0 has stopped in epoch 7: its leader, node 2, would truncate it to offset 40, but all records below 42 are committed.";
+    assert_eq!(members, [("orders/0 on spu 1", why), ("spu 1 /data", "/data has 3 more replicas stopped.")]);
     // A drill does not hide stopped replicas. A dead node no longer reports any.
     world.facts().drill_ms = 1;
     let told = |world: &World| world.findings().iter().any(|finding| finding.code == "REPLICA_STOPPED");
@@ -634,7 +624,7 @@ fn stopped_replicas_are_named_and_those_without_a_name_are_counted() {
 
 #[test]
 fn a_doubt_about_a_restarted_leader_is_told_only_if_it_lasts() {
-    let lasts = "stopped in epoch 7: leader spu 2 would truncate it to offset 42, but that leader has restarted, and later records may be committed";
+    let lasts = "orders/0 has stopped in epoch 7: its leader, node 2, would truncate it to offset 42, but that leader has restarted, and later records may be committed.";
     for (stopped_ms, expected) in [(400, vec![]), (6_000, vec![lasts])] {
         let mut world = well();
         stop_replicas(&mut world, 1, 1);
@@ -649,17 +639,17 @@ fn a_doubt_about_a_restarted_leader_is_told_only_if_it_lasts() {
 #[test]
 fn damage_is_told_with_what_stands_in_the_way_and_a_loss_once_for_all_replicas() {
     let told = |world: &World| -> Vec<(&str, String, Option<u64>)> {
-        world.findings().into_iter().map(|found| (found.code, found.summary, found.since_ms)).collect()
+        world.findings().into_iter().map(|found| (found.code, found.cause, found.since_ms)).collect()
     };
     let since = Some(NOW - 60_000);
     for (stop, code, why) in [
-        (MendingStop::Unspecified, "REPLICA_REPAIR", "other replicas supply them"),
+        (MendingStop::Unspecified, "REPLICA_DAMAGED", "other replicas supply them"),
         (MendingStop::NoAnswer, "REPLICA_DAMAGED", "a replica that may have them does not answer"),
         (MendingStop::NoRoom, "REPLICA_DAMAGED", "its disk has no room for them"),
     ] {
         let mut world = well();
         damage(&mut world, 1, DamagedReplica { stop: stop.into(), ..lacking(40, 80) });
-        let summary = format!("orders/0 on spu 2: lacks 120 records, offsets 40 to 80 first: {why}");
+        let summary = format!("orders/0 lacks 120 records, offsets 40 to 80 first: {why}.");
         assert_eq!(told(&world), [(code, summary, since)]);
         // The topic was deleted, but the node does not know that yet.
         world.topics[0].topic_id = vec![8; 16].into();
@@ -669,7 +659,7 @@ fn damage_is_told_with_what_stands_in_the_way_and_a_loss_once_for_all_replicas()
     for node in [0, 1] {
         damage(&mut world, node, DamagedReplica { lost: true, ..lacking(40, 80) });
     }
-    let summary = "orders/0: no replica has offsets 40 to 80".to_owned();
+    let summary = "No replica of orders/0 has offsets 40 to 80.".to_owned();
     assert_eq!(told(&world), [("RECORDS_LOST", summary, since)]);
     go_offline(&mut world);
     assert_eq!(told(&world).len(), 2, "the other one still says so");
@@ -680,9 +670,9 @@ fn a_log_that_came_back_shorter_is_named_with_the_end_of_its_finding() {
     let mut world = well();
     let (topic_id, reason) = (vec![9; 16].into(), "the end of its log is missing".to_owned());
     world.status.losses.push(ClusterEvent { topic_id, spu_id: 2, reason, time_ms: 7, ..Default::default() });
-    let summary = "orders/0: spu 2 may lack the last acknowledged records (the end of its log is missing); this finding ends after 24 hours";
+    let summary = "orders/0 on node 2 may lack the last acknowledged records (the end of its log is missing). This finding ends after 24 hours.";
     let [finding] = world.findings().try_into().unwrap();
-    assert_eq!((finding.code, &*finding.summary, finding.since_ms), ("RECORDS_LOST", summary, Some(7)));
+    assert_eq!((finding.code, &*finding.cause, finding.since_ms), ("RECORDS_LOST", summary, Some(7)));
 }
 
 #[test]
@@ -708,7 +698,7 @@ fn a_leader_that_lacks_nothing_is_not_called_damaged() {
     assert_eq!(world.facts().count_damaged(), 0);
     world.facts().replicas_damaged = 3;
     assert_eq!(world.facts().count_damaged(), 2, "those that are not named");
-    assert_eq!(world.findings()[0].summary, "spu 1 /data: 2 more are damaged");
+    assert_eq!(world.findings()[0].cause, "/data has 2 more replicas damaged.");
 }
 
 #[test]
@@ -733,7 +723,7 @@ fn an_emptied_node_may_stop_and_one_with_replicas_may_not() {
         world.partition().in_sync = vec![2];
         let findings = world.findings();
         assert_eq!(verdict(&findings), Verdict::Ok, "{findings:?}");
-        assert!(findings[0].summary.ends_with("stopped, and has no replicas left"), "{findings:?}");
+        assert!(findings[0].summary.ends_with("stopped, and has no replicas left."), "{findings:?}");
     }
     // The node was not taken out of service.
     let mut world = well();

@@ -141,6 +141,7 @@ pub(crate) struct Survey {
     pub(crate) replicas_behind: u32,
     pub(crate) open_transactions: Vec<plimsoll_proto::v1::OpenTransaction>,
     pub(crate) forecast: plimsoll_proto::v1::VolumeForecast,
+    pub(crate) grower: Option<plimsoll_proto::v1::VolumeGrower>,
     pub(crate) growth: Vec<plimsoll_proto::v1::TopicGrowth>,
 }
 

@@ -21,7 +21,7 @@ pub(super) fn advised(findings: &[Finding]) -> impl Iterator<Item = Remedy> {
                 "SPU_OFFLINE" => node().map(Remedy::StartNode),
                 "OBJECT_STORE_FAILED" => Some(Remedy::RepairStore),
                 "TOPIC_FILLS_DISK" => Some(Remedy::Limit(member.name.clone())),
-                "DISK_FULL" | "RECLAIM_BLOCKED" if member.detail.contains("other files take") => {
+                "DISK_FULL" | "DISK_NEARFULL" if member.way_out.contains("To find the files") => {
                     node().map(Remedy::RemoveOtherFiles)
                 }
                 _ => None,

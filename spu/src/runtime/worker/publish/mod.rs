@@ -125,6 +125,7 @@ impl Publisher {
         shown.groups.clone_from(&survey.at_risk.named);
         shown.groups_left_out = survey.at_risk.left_out;
         shown.forecast = Some(survey.forecast);
+        shown.grower.clone_from(&survey.grower);
         shown.growth.clone_from(&survey.growth);
         shown.freeable_bytes = self.surveyor.freeable().values().sum();
         let view = VolumeView {

@@ -55,12 +55,12 @@ impl Surveyor {
             self.at = Some(now);
             self.learn_commits(logs);
             find_oldest(logs);
-            let Outlook { forecast, growth } =
+            let Outlook { forecast, grower, growth } =
                 self.forecasting.look(logs, accounts, since.unwrap_or_default());
             let survey = look(logs, now, since.unwrap_or_default());
             let groups = self.lags.survey(logs, now, READING_MAX);
             let at_risk = GroupsAtRisk::among(&groups);
-            self.last = Arc::new(Survey { forecast, growth, groups, at_risk, ..survey });
+            self.last = Arc::new(Survey { forecast, grower, growth, groups, at_risk, ..survey });
         }
         self.last.clone()
     }
