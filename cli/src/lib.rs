@@ -382,7 +382,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 75] = [
+    const FREE_TEXT: [&str; 77] = [
         "advertise",
         "allow-host",
         "audience",
@@ -402,6 +402,7 @@ mod tests {
         "fallback-user-claim",
         "file",
         "first-admin",
+        "former-cluster",
         "group",
         "groups",
         "groups-claim",
@@ -418,6 +419,7 @@ mod tests {
         "log",
         "mapping-rules",
         "moved-from",
+        "name",
         "notify-ca",
         "object-store",
         "object-store-ca",

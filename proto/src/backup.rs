@@ -10,6 +10,8 @@ use crate::v1::{ErrorDetail, ObjectStoreInfo, Reason, RemoteLog, TopicConfig};
 
 /// The intervals that a cluster can have.
 pub const INTERVAL_MS: RangeInclusive<u64> = 5000..=7 * 24 * 3_600_000;
+/// The old cluster may have held elections of which neither the store nor a disk knows. Clients refuse an epoch that goes back.
+pub const EPOCHS_SKIPPED: u32 = 1000;
 
 impl ObjectStoreInfo {
     /// True while the cluster turns its clients away, because topics or permissions may be missing.

@@ -122,6 +122,7 @@ macro_rules! features {
 // Each row has the form: Name = 16, "words for messages";
 features! {
     LargeBatches = 16, "a batch of more than 16 MiB";
+    Adoption = 16, "taking over the disks of a former cluster";
     NamedGroups = 16, "naming the groups of a topic";
     CreationDefaults = 16, "a default for the creation of topics by Kafka clients";
 }

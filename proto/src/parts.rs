@@ -151,8 +151,10 @@ fn join(begun: &mut Option<v1::MetadataUpdate>, mut part: v1::MetadataUpdate) ->
 /// Splits a registration into parts. The first part has all fields, and as many replicas as fit. A
 /// registration that fits into one message stays whole, because earlier controllers accept no parts.
 pub fn cut_registration(mut request: v1::RegisterRequest) -> Vec<v1::RegisterRequest> {
-    // Heartbeats bring these figures. With them, a registration that an earlier controller takes whole could need parts.
-    request.replicas.iter_mut().for_each(|replica| replica.freeable_bytes = 0);
+    // Other messages bring these figures. With them, a registration that an earlier controller takes whole could need parts.
+    for replica in &mut request.replicas {
+        (replica.freeable_bytes, replica.known_epoch, replica.area_bytes) = (0, 0, 0);
+    }
     if request.encoded_len() <= WHOLE_BYTES_MAX {
         return vec![request];
     }
@@ -235,6 +237,8 @@ mod tests {
     fn a_registration_comes_in_small_parts() {
         let replica = v1::ReplicaReport {
             freeable_bytes: u64::MAX,
+            known_epoch: u32::MAX,
+            area_bytes: u64::MAX,
             topic_id: vec![1; 16].into(),
             partition: u32::MAX,
             last_epoch: u32::MAX,

@@ -214,6 +214,20 @@ mod long_seeds {
     }
 
     #[test]
+    fn a_new_controller_brings_back_every_record_that_has_survived() {
+        let mut kinds =
+            vec!["and Nothing", "and Disks", "and Bucket", "falls behind", "is killed while a new"];
+        for seed in 1..30 {
+            let lines = whole_with(seed, &Features::of([Feature::Adoption])).lines;
+            kinds.retain(|kind| !lines.iter().any(|line| line.contains(kind)));
+            if kinds.is_empty() {
+                return;
+            }
+        }
+        panic!("no seed has {kinds:?}");
+    }
+
+    #[test]
     fn a_program_skips_no_record_after_any_kind_of_disaster() {
         let mut kinds = vec!["takes the only disk", "too little room", "living original", "loses its node"];
         // The first three seeds are enough, unless their draws change.

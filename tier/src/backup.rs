@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use plimsoll_proto::backup::EPOCHS_SKIPPED;
 use plimsoll_proto::ids::{ClusterId, PartitionId, TopicId};
 use plimsoll_proto::topic::PARTITIONS_MAX;
 use plimsoll_proto::v1::{BackupCatalog, BackupGroups, PartitionInfo, RemoteLog, StoreClaim};
@@ -14,8 +15,6 @@ use crate::{Claims, Store, StoreError, group_versions, manifests};
 const MAGIC: &[u8; 5] = b"PLRB\x01";
 /// Versions that stay of the catalog. The older one stands in if the newer one is damaged.
 const KEPT: usize = 2;
-/// The old cluster may have held elections of which the store knows nothing. Clients refuse an epoch that goes back.
-const EPOCHS_SKIPPED: u32 = 1000;
 
 /// They change while the cluster of a folder runs: within half an interval of its back-up, and within a minute.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +109,15 @@ impl Backups {
         self.store.persist(delete).await;
     }
 
-    /// The folders that have a back-up.
+    /// As [`Self::delete`], but the catalogs stay.
+    pub async fn delete_groups(&self, folder: ClusterId) {
+        for index in self.store.persist(|| self.offset_stores(folder)).await {
+            let series = group_versions::series(folder, index);
+            self.store.persist(|| async { self.claims.delete(&self.versions(&series).await?).await }).await;
+        }
+    }
+
+    /// The folders that have a catalog.
     ///
     /// # Errors
     /// [`StoreError`]; try again. The same holds for the other calls that read.

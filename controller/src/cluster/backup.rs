@@ -40,7 +40,11 @@ pub(super) fn doubt_groups(state: &mut ClusterState, id: PartitionId) {
 }
 
 pub(super) fn apply(applying: &mut Applying<'_>, entry: &v1::BackupEntry) -> Result<Effect, Mismatch> {
-    let mut store = applying.state.object_store.clone().ok_or(Mismatch::OtherState)?;
+    let Some(mut store) = applying.state.object_store.clone() else {
+        expect(matches!(entry.step, Some(Step::Adopted(_))), Mismatch::OtherState)?;
+        applying.state.is_adopting = false;
+        return Ok(Effect::Done);
+    };
     let from = condition(&store);
     match entry.step.as_ref().ok_or(Mismatch::Malformed)? {
         Step::Configure(wanted) => {
@@ -75,12 +79,20 @@ pub(super) fn apply(applying: &mut Applying<'_>, entry: &v1::BackupEntry) -> Res
                 if *is_behind { alert } else { (0, 0, 0) };
         }
         Step::Begin(start) => begin(applying, &mut store, start)?,
+        Step::Adopted(_) => {
+            expect(store.recovering_from.is_empty(), Mismatch::OtherState)?;
+            store.awaits_recovery = false;
+            applying.state.is_adopting = false;
+        }
         Step::Finish(access) => {
             expect(!store.recovering_from.is_empty(), Mismatch::Unchanged)?;
             set_users(applying, access)?;
             store.recovered_from = std::mem::take(&mut store.recovering_from);
             store.awaits_recovery = false;
-            store.emptied_stores = offset_stores(applying.state).map(|(index, _)| index).collect();
+            applying.state.is_adopting = false;
+            if store.backup.is_some() {
+                store.emptied_stores = offset_stores(applying.state).map(|(index, _)| index).collect();
+            }
             store.backup =
                 store.backup.map(|backup| v1::BackupState { since_ms: applying.time_ms, ..backup });
         }
@@ -142,7 +154,7 @@ fn begin(
     }
     store.recovering_from = start.folder.clone();
     store.remote_from_bytes = start.remote_from_bytes;
-    store.backup = Some(v1::BackupState {
+    store.backup = (catalog.interval_ms > 0).then_some(v1::BackupState {
         complete_ms: catalog.complete_ms,
         records_ms: catalog.records_ms,
         ..begun(catalog.interval_ms, applying.time_ms)
@@ -158,8 +170,8 @@ fn begin(
 
 fn condition(store: &v1::ObjectStoreInfo) -> &'static str {
     match store.backup {
+        _ if !store.recovering_from.is_empty() => "recovering",
         None => "off",
-        Some(_) if !store.recovering_from.is_empty() => "recovering",
         Some(backup) if backup.behind_index > 0 => "behind",
         Some(_) => "on",
     }

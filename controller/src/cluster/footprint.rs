@@ -63,7 +63,7 @@ impl Growth {
             }
             Change::ChangeBackup(entry) => match entry.step {
                 Some(Step::Configure(_) | Step::Begin(_)) => Self::Expansion,
-                Some(Step::Finish(_) | Step::Users(_)) => Self::Upkeep,
+                Some(Step::Finish(_) | Step::Adopted(_) | Step::Users(_)) => Self::Upkeep,
                 Some(Step::SavedMs(_) | Step::Saved(_) | Step::IsBehind(_) | Step::Refilled(_)) | None => {
                     Self::Reserved
                 }
@@ -133,6 +133,7 @@ pub fn footprint(state: &ClusterState) -> u64 {
         event_counts: _,
         maintenance: _,
         moves_paused: _,
+        is_adopting: _,
         object_store,
     } = state;
     let bytes = COUNTERS

@@ -95,6 +95,8 @@ struct CountersRecord {
     newest_dropped: Option<v1::DroppedEvent>,
     #[prost(message, optional, tag = "14")]
     newest_dropped_change: Option<v1::DroppedEvent>,
+    #[prost(bool, tag = "30")]
+    is_adopting: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -250,6 +252,7 @@ impl StateRecords<'_> {
             maintenance: self.0.maintenance.to_wire(),
             object_store: self.0.object_store.clone(),
             moves_paused: self.0.moves_paused,
+            is_adopting: self.0.is_adopting,
             newest_dropped: self.0.events.dropped().newest,
             newest_dropped_change: self.0.events.dropped().newest_change,
         })
@@ -355,6 +358,7 @@ impl ClusterState {
         self.no_ops = record.no_ops;
         self.object_store = record.object_store;
         self.moves_paused = record.moves_paused;
+        self.is_adopting = record.is_adopting;
         let dropped =
             DroppedEvents { newest: record.newest_dropped, newest_change: record.newest_dropped_change };
         self.events = EventLog::new(VecDeque::new(), dropped);

@@ -71,6 +71,7 @@ impl Applying<'_> {
         };
         self.state.spus.for_change().insert(spu_id, Arc::new(spu));
         self.touched.spus.insert(spu_id);
+        self.state.is_adopting |= change.has_former_logs && self.state.topics.is_empty();
         self.event(v1::ClusterEvent {
             kind: "spu_registered".to_owned(),
             spu_id: spu_id.0,

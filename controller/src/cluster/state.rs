@@ -47,6 +47,7 @@ pub struct ClusterState {
     pub(super) access: Arc<Access>,
     pub(super) mirrors: Arc<super::mirrors::Mirrors>,
     pub(super) object_store: Option<v1::ObjectStoreInfo>,
+    pub(super) is_adopting: bool,
 }
 
 /// Numbers of partitions that lack a leader or in-sync replicas.
@@ -81,6 +82,11 @@ impl ClusterState {
     /// Number of entries that were applied without effect.
     pub fn no_ops(&self) -> u64 {
         self.no_ops
+    }
+
+    /// True from the first registration of a node with the logs of a former cluster, until a recovery has taken them over.
+    pub fn is_adopting(&self) -> bool {
+        self.is_adopting
     }
 
     /// The controllers of the cluster.

@@ -224,6 +224,7 @@ pub(crate) fn registration(spu: u32, nonce: u8) -> v1::RegisterSpu {
         kafka_listeners: Default::default(),
         volumes: vec![v1::VolumeDeclared { volume_id: volume(spu).to_bytes(), path: format!("/d{spu}") }],
         replicas: vec![],
+        has_former_logs: false,
         feature_level_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 use plimsoll_proto::topic::{check, with_given_compression};
 use plimsoll_proto::v1::{self, FlushPolicy};
@@ -21,14 +22,23 @@ impl Applying<'_> {
         let taken = self.state.names.contains_key(name.as_str()) || self.state.topics.contains_key(&id);
         expect(!taken, Mismatch::TopicExists)?;
         expect(u32::try_from(change.partitions.len()) == Ok(config.partitions), Mismatch::Malformed)?;
-        let mut partitions = change
-            .partitions
-            .iter()
-            .map(|placement| self.new_partition(&config, placement))
-            .collect::<Result<Vec<_>, _>>()?;
+        // A new topic could take the name of one on the disks. A plan that ignores their logs would delete them.
+        let adopted = if self.state.is_adopting { change.partitions.len() } else { 0 };
+        let is_planned_for_disks = change.best_logs.len() == adopted;
+        expect(is_planned_for_disks || name.as_str() == OFFSETS_TOPIC, Mismatch::PlacementChanged)?;
+        let mut partitions = Vec::new();
+        for (index, placement) in change.partitions.iter().enumerate() {
+            let best_logs = change.best_logs.get(index).map_or(&[][..], |nodes| &nodes.spu_ids);
+            partitions.push(self.partition_with_logs(&config, placement, best_logs)?);
+        }
         for (partition, log) in partitions.iter_mut().zip(&change.recovered) {
-            (partition.leader_epoch, partition.remote) =
-                (LeaderEpoch(log.recovered_epoch), Some(Box::new(log.clone())));
+            partition.leader_epoch = LeaderEpoch(log.recovered_epoch);
+            partition.remote = Some(Box::new(log.clone()));
+            if self.state.is_adopting {
+                // Nobody knows which records were committed. So followers set aside what their leader lacks, the store
+                // wins over the disks, and the offsets of groups fall to the end of the log.
+                partition.lossy_epoch = partition.leader_epoch;
+            }
         }
         self.event(v1::ClusterEvent {
             kind: "topic_created".to_owned(),
@@ -54,9 +64,22 @@ impl Applying<'_> {
         config: &v1::TopicConfig,
         placement: &v1::PartitionPlacement,
     ) -> Result<Partition, Mismatch> {
+        self.partition_with_logs(config, placement, &[])
+    }
+
+    /// As [`Self::new_partition`]. If some nodes have the `best_logs` of a former cluster, only these are in sync.
+    fn partition_with_logs(
+        &self,
+        config: &v1::TopicConfig,
+        placement: &v1::PartitionPlacement,
+        best_logs: &[u32],
+    ) -> Result<Partition, Mismatch> {
         expect(u32::try_from(placement.replicas.len()) == Ok(config.replicas), Mismatch::Malformed)?;
         let replicas = self.state.new_replicas(&placement.replicas)?;
-        let fit = replicas.iter().filter(|replica| self.state.takes_part(replica.spu, replica.volume));
+        let fit = replicas.iter().filter(|replica| match best_logs {
+            [] => self.state.takes_part(replica.spu, replica.volume),
+            _ => best_logs.contains(&replica.spu.0),
+        });
         let in_sync: BTreeSet<_> = fit.map(|replica| replica.spu).collect();
         expect(!in_sync.is_empty(), Mismatch::PlacementChanged)?;
         let partition = Partition {

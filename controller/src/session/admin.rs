@@ -94,7 +94,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::CreateTopicResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Create, |request| &request.name)?;
-        super::recovery::allow_change(&shared, &request.name)?;
+        super::recovery::allow_change(&shared)?;
         Ok(Response::new(topics::create(&shared, request).await?))
     }
 
@@ -104,7 +104,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::DeleteTopicResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Delete, |request| &request.name)?;
-        super::recovery::allow_change(&shared, &request.name)?;
+        super::recovery::allow_change(&shared)?;
         Ok(Response::new(topics::delete(&shared, request).await?))
     }
 
@@ -194,7 +194,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::AlterTopicResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        super::recovery::allow_change(&shared, &request.name)?;
+        super::recovery::allow_change(&shared)?;
         Ok(Response::new(alter::alter(&shared, request).await?))
     }
 
@@ -204,7 +204,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::AddPartitionsResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        super::recovery::allow_change(&shared, &request.name)?;
+        super::recovery::allow_change(&shared)?;
         Ok(Response::new(alter::add_partitions(&shared, request).await?))
     }
 
@@ -214,7 +214,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::AddReplicasResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        super::recovery::allow_change(&shared, &request.name)?;
+        super::recovery::allow_change(&shared)?;
         Ok(Response::new(copies::add(&shared, request).await?))
     }
 

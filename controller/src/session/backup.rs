@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use plimsoll_proto::backup::{INTERVAL_MS, add_leadership};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::v1::change_backup_request::Step as Asked;
 use plimsoll_proto::v1::{self, ErrorDetail, backup_entry::Step, entry::Change};
 
+use super::adoption::FormerLogs;
 use super::shared::Shared;
 use super::{answer, recovery, request};
 use crate::cluster::{ClusterState, object_store};
@@ -116,17 +118,25 @@ pub(super) async fn change(
             answer.remote_from_bytes = room.remote_from_bytes(&start.downloads);
             None
         }
-        Asked::Begin(start) => {
-            recovery::await_offsets_topic(shared).await?;
-            require_cluster_time(shared)?;
-            Some(entry(Step::Begin(start)))
+        Asked::Begin(start) => require_cluster_time(shared).map(|()| Some(entry(Step::Begin(start))))?,
+        Asked::FindTopics(_) => {
+            answer.found = FormerLogs::ask(shared, &view.state, Bytes::new()).await?.topics()?;
+            None
         }
-        Asked::Topic(topic) => recovery::topic(shared, &view.state, topic)?.map(Change::CreateTopic),
+        Asked::Topic(topic) => {
+            let former = FormerLogs::ask(shared, &view.state, topic.topic_id.clone()).await?;
+            recovery::topic(shared, &view.state, topic, &former)?.map(Change::CreateTopic)
+        }
+        Asked::Adopted(_) => view.state.is_adopting().then(|| entry(Step::Adopted(true))),
         Asked::Users(_) | Asked::Finish(_) if store.is_some_and(|store| store.recovering_from.is_empty()) => {
             None
         }
         Asked::Users(access) => Some(entry(Step::Users(access))),
-        Asked::Finish(access) => require_cluster_time(shared).map(|()| Some(entry(Step::Finish(access))))?,
+        Asked::Finish(access) => {
+            recovery::await_offsets_topic(shared).await?;
+            require_cluster_time(shared)?;
+            Some(entry(Step::Finish(access)))
+        }
     };
     if let Some(change) = change {
         answer.version = shared.change(change).await?.0;

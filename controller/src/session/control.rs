@@ -66,6 +66,7 @@ impl ControlService {
             self.end_former_run(&view.state, spu).await?;
         }
         let change = Change::RegisterSpu(v1::RegisterSpu {
+            has_former_logs: super::adoption::has_former_logs(&view.state, &request.replicas),
             spu_id: request.spu_id,
             start_nonce: request.start_nonce,
             address: request.address,

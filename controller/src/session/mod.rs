@@ -12,6 +12,7 @@
 mod access;
 mod actions;
 mod admin;
+mod adoption;
 mod alter;
 mod answer;
 mod background_moves;

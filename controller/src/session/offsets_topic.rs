@@ -38,7 +38,7 @@ impl OffsetsTopic {
             self.nodes = (nodes, now);
         }
         let is_there = state.topic_by_name(OFFSETS_TOPIC).is_some();
-        if is_there || state.topics().values().all(|topic| is_internal(&topic.name)) {
+        if is_there || state.is_adopting() || state.topics().values().all(|topic| is_internal(&topic.name)) {
             return None;
         }
         let serving =

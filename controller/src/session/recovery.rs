@@ -6,6 +6,7 @@ use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::remote::MANIFEST_NAME_BYTES_MAX;
 use plimsoll_proto::v1::{self, ErrorDetail};
 
+use super::adoption::FormerLogs;
 use super::recovery_room::Room;
 use super::shared::Shared;
 use super::{access, answer, request, topics};
@@ -65,8 +66,8 @@ pub(super) fn room(shared: &Shared, state: &ClusterState) -> Result<Room, ErrorD
     Ok(Room::of(volumes))
 }
 
-/// Refuses a change of a user's topic during a recovery. The back-up may have that name.
-pub(super) fn allow_change(shared: &Shared, topic: &str) -> Result<(), ErrorDetail> {
+/// Refuses a change of a topic during a recovery. The back-up or the disks may have that name.
+pub(super) fn allow_change(shared: &Shared) -> Result<(), ErrorDetail> {
     let state = &shared.leading()?.state;
     let awaits = |spu: &SpuId| {
         shared.facts.get(*spu).and_then(|heard| heard.process).is_some_and(|process| process.awaits_recovery)
@@ -76,7 +77,7 @@ pub(super) fn allow_change(shared: &Shared, topic: &str) -> Result<(), ErrorDeta
         // A node records the store only after it has reached it. A topic from that time would turn `await_recovery` off.
         None => is_unused(state) && state.spus().keys().any(awaits),
     };
-    if is_recovering && topic != OFFSETS_TOPIC { Err(plimsoll_proto::backup::recovering()) } else { Ok(()) }
+    if is_recovering || state.is_adopting() { Err(plimsoll_proto::backup::recovering()) } else { Ok(()) }
 }
 
 /// Creates the topic that the offsets of the groups need, unless it exists.
@@ -97,14 +98,17 @@ pub(super) fn topic(
     shared: &Shared,
     state: &ClusterState,
     topic: v1::TopicInfo,
+    former: &FormerLogs,
 ) -> Result<Option<v1::CreateTopicEntry>, ErrorDetail> {
     if state.topic(request::topic_id(&topic.topic_id)?).is_some() {
         return Ok(None);
     }
     let store = object_store(state).filter(|store| !store.recovering_from.is_empty());
-    let store = store.ok_or_else(|| answer::invalid("no recovery has begun"))?;
+    if store.is_none() && !state.is_adopting() {
+        return Err(answer::invalid("no recovery has begun"));
+    }
     let mut config = plimsoll_proto::settings::flush::stored(topic.config.unwrap_or_default());
-    if store.is_read_only {
+    if store.is_some_and(|store| store.is_read_only) {
         // One machine is enough for a rehearsal.
         config.replicas = config.replicas.min(state.members());
         config.min_in_sync = config.min_in_sync.min(config.replicas);
@@ -115,14 +119,22 @@ pub(super) fn topic(
     if u32::try_from(recovered.len()) != Ok(config.partitions) {
         return Err(answer::invalid("each partition needs a log"));
     }
-    Ok(Some(v1::CreateTopicEntry {
+    let mut entry = v1::CreateTopicEntry {
         topic_id: topic.topic_id,
         name: topic.name,
         config: Some(config),
-        partitions: topics::place(shared, state, &config, config.partitions, &[])?,
         kafka_settings: topic.kafka_settings,
         inherited: topic.inherited,
         mirror: topic.mirror,
         recovered,
-    }))
+        ..Default::default()
+    };
+    // Full disks get no new replica, but they keep their logs.
+    if !former.covers(&entry) {
+        entry.partitions = topics::place(shared, state, &config, config.partitions, &[])?;
+    }
+    if state.is_adopting() {
+        former.keep_in_place(&mut entry)?;
+    }
+    Ok(Some(entry))
 }

@@ -22,6 +22,7 @@ pub(super) fn status(shared: &Shared, view: &View) -> v1::ClusterStatusResponse 
         term: view.term,
         mirror: crate::cluster::mirrors::summary(state),
         object_store: crate::cluster::object_store(state).cloned(),
+        is_adopting: state.is_adopting(),
         applied_index: view.applied_index,
         controllers: view.peers.iter().map(|peer| controller(shared, view, peer)).collect(),
         spus: spus(shared, view),

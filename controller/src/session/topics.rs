@@ -53,7 +53,7 @@ pub(super) async fn create(
             super::remote::allow(shared, &new.config).await?;
             kafka_settings::check_groups(&new.kafka, &new.config, view.state.feature_level())?;
             // The request may have waited for the first node, which awaits a recovery.
-            super::recovery::allow_change(shared, name.as_str())?;
+            super::recovery::allow_change(shared)?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));
@@ -78,6 +78,7 @@ pub(super) async fn create(
                     kafka_settings: new.kafka,
                     inherited: new.inherited,
                     recovered: Vec::new(),
+                    best_logs: Vec::new(),
                     mirror: request.mirror.clone(),
                 };
                 match shared.change(Change::CreateTopic(entry)).await {
@@ -208,10 +209,10 @@ fn is_joining(state: &ClusterState) -> bool {
 const OFFSETS_PARTITIONS: u32 = 4;
 /// Size of an area: this fraction of the smallest volume that holds one.
 const AREA_SHARE: u64 = 512;
-const AREA_BYTES: std::ops::RangeInclusive<u64> = (256 << 10)..=(16 << 20);
+pub(super) const AREA_BYTES: std::ops::RangeInclusive<u64> = (256 << 10)..=(16 << 20);
 
 /// Configuration of the internal topic: on up to three nodes, synced before each acknowledgement.
-fn offsets_config(offsets_area_bytes: u64) -> v1::TopicConfig {
+pub(super) fn offsets_config(offsets_area_bytes: u64) -> v1::TopicConfig {
     v1::TopicConfig {
         partitions: OFFSETS_PARTITIONS,
         flush: v1::FlushPolicy::Ack.into(),

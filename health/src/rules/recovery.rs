@@ -10,7 +10,7 @@ use crate::finding::{Member, Occurrences};
 use crate::{Code, Subject, words};
 
 pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
-    let Some(store) = &picture.status.object_store else { return };
+    let store = picture.status.object_store.clone().unwrap_or_default();
     let reports = || picture.volumes().filter_map(|(_, facts)| facts.remote.as_ref());
     let way_out = if store.awaits_recovery && store.recovering_from.is_empty() {
         Some("To see what a recovery would do: plimsoll cluster recover --dry-run")
@@ -36,7 +36,7 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
             "the cluster",
             format!("It serves no client until it has all users and topics of the back-up{obstacle}."),
         );
-    } else if store.awaits_recovery {
+    } else if store.awaits_recovery || picture.status.is_adopting {
         add(
             Code::Recovering,
             "the cluster",

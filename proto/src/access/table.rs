@@ -88,6 +88,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Peer/Replicate", Needs::Server),
     ("plimsoll.v1.Peer/Ping", Needs::Server),
     ("plimsoll.v1.Peer/Standing", Needs::Server),
+    ("plimsoll.v1.Peer/Logs", Needs::Server),
     ("plimsoll.v1.Peer/ReadCopy", Needs::Server),
     ("plimsoll.v1.Peer/PrepareMoves", Needs::Server),
     ("plimsoll.v1.Spu/Produce", Needs::On(Produce)),

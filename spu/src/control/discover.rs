@@ -21,6 +21,8 @@ pub struct Discovered {
     pub cluster_id: ClusterId,
     /// The feature level of that cluster.
     pub feature_level: FeatureLevel,
+    /// True if that cluster has a topic, if only the internal one.
+    pub has_topics: bool,
     /// The volumes that the node had; none for a new one.
     pub volumes: Vec<v1::VolumeInfo>,
 }
@@ -95,8 +97,7 @@ async fn ask(
     }
     let node = update.spus.into_iter().find(|info| info.spu_id == spu.0);
     let volumes = node.map(|info| info.volumes).unwrap_or_default();
-    Ok((
-        update.controller_leader_address,
-        Discovered { cluster_id, feature_level: FeatureLevel::from_wire(update.feature_level), volumes },
-    ))
+    let feature_level = FeatureLevel::from_wire(update.feature_level);
+    let has_topics = !update.topics.is_empty();
+    Ok((update.controller_leader_address, Discovered { cluster_id, feature_level, has_topics, volumes }))
 }

@@ -93,6 +93,16 @@ impl Peer for PeerService {
         Ok(Response::new(self.node.replication().replica_state(&partition).await?))
     }
 
+    async fn logs(&self, request: Request<v1::LogsRequest>) -> Result<Response<v1::LogsResponse>, Status> {
+        let request = request.into_inner();
+        self.node.check_cluster(&request.cluster_id)?;
+        let volumes = self.node.control().reports_by_volume();
+        let is_wanted =
+            |log: &&v1::ReplicaReport| request.topic_id.is_empty() || log.topic_id == request.topic_id;
+        let logs = volumes.iter().flat_map(|logs| logs.iter()).filter(is_wanted).cloned().collect();
+        Ok(Response::new(v1::LogsResponse { logs }))
+    }
+
     async fn read_copy(
         &self,
         request: Request<v1::ReadCopyRequest>,

@@ -4,6 +4,7 @@
 //!
 //! Start at [`Spu::start`].
 
+mod adoption;
 mod error;
 mod identity;
 mod named_listener;

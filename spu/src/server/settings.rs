@@ -155,6 +155,8 @@ pub struct SpuSettings {
     pub object_store_read_only: bool,
     /// A new cluster turns its clients away until it is recovered from the object store. Default no.
     pub await_recovery: bool,
+    /// Id of a cluster whose controllers are lost. The node gives its data directories of that cluster to the new one. Default none.
+    pub former_cluster: Option<String>,
     /// Certificates of the authority of the cluster. With this, `tls_cert` and `tls_key`, all ports and
     /// connections of the node are encrypted. Default none.
     pub tls_ca: Option<PathBuf>,
@@ -229,6 +231,7 @@ impl Default for SpuSettings {
             object_store_kms_key: None,
             object_store_read_only: false,
             await_recovery: false,
+            former_cluster: None,
             tls_ca: None,
             tls_cert: None,
             tls_key: None,
@@ -269,6 +272,11 @@ impl SpuSettings {
         check_addresses("listen", &self.listen, "advertise", self.advertise.as_deref())?;
         if let Some(former) = &self.moved_from {
             Address::parse_reachable(former).map_err(|why| format!("moved_from '{former}' {why}"))?;
+        }
+        if let Some(id) =
+            self.former_cluster.as_ref().filter(|id| id.parse::<plimsoll_proto::ids::ClusterId>().is_err())
+        {
+            return Err(format!("former_cluster '{id}' is not 32 hexadecimal digits"));
         }
         if let Some(listen) = &self.kafka_listen {
             check_addresses("kafka_listen", listen, "kafka_advertise", self.kafka_advertise.as_deref())?;

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
 
+use super::adoption;
 use super::error::StartError;
 use super::identity;
 use super::named_listener;
@@ -102,6 +103,7 @@ impl Spu {
     ) -> Result<Self, StartError> {
         settings.validate()?;
         let spu_id = SpuId(settings.id);
+        Box::pin(adoption::join_new_cluster(&host, &settings, &disks)).await?;
         let found = identity::look(&host, spu_id, &disks).await?;
         let listener = match host.network.bind(&settings.listen).await {
             Ok(listener) => listener,

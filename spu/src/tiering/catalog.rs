@@ -1,8 +1,11 @@
 //! Reports the age of the node's part of the back-up. One node also writes the catalog, with the age of the whole.
+//!
+//! The catalog is also written without a back-up: new controllers need it for the names of the logs on the disks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::{ClusterId, TopicId};
 use plimsoll_proto::image::MetadataImage;
@@ -17,6 +20,9 @@ use super::{acts_for_cluster, leaders};
 
 const REPORTS_AN_INTERVAL: u32 = 20;
 const CATALOGS_AN_INTERVAL: u32 = 4;
+/// Without a back-up: the pause between two looks at the metadata, and the greatest age of the catalog.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REPEAT_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Duty {
@@ -25,7 +31,9 @@ enum Duty {
         interval: Duration,
         writes: bool,
     },
-    /// The cluster keeps no back-up. An old catalog would promise records that are deleted.
+    /// The cluster keeps no back-up, and its catalog says so.
+    WriteCatalog(ClusterId),
+    /// The same at a feature level without such catalogs. An old one would promise records that are deleted.
     Delete(ClusterId),
 }
 
@@ -51,8 +59,12 @@ fn duty(reports: &Reports, image: &MetadataImage) -> Duty {
     let Some(store) = image.object_store.as_ref().filter(|_| is_current) else { return Duty::Nothing };
     match (store.backs_up_within(), acts_for_cluster(image, me)) {
         (Some(interval), writes) => Duty::Report { interval, writes },
-        (None, true) if store.backup.is_none() => Duty::Delete(own_folder(image)),
-        (None, _) => Duty::Nothing,
+        (None, false) => Duty::Nothing,
+        (None, true) if store.is_recovering() => Duty::Nothing,
+        (None, true) if image.topics.is_empty() || !image.feature_level.has(Feature::Adoption) => {
+            Duty::Delete(own_folder(image))
+        }
+        (None, true) => Duty::WriteCatalog(own_folder(image)),
     }
 }
 
@@ -65,6 +77,13 @@ async fn work(reports: &Reports, tier: &Tier, ages: &Ages, duty: Duty) {
             clock.sleep(Sweeper::FIRST_PAUSE).await;
             tier.backups.delete(folder).await;
         }
+        Duty::WriteCatalog(folder) => {
+            let delete_groups = async {
+                clock.sleep(Sweeper::FIRST_PAUSE).await;
+                tier.backups.delete_groups(folder).await;
+            };
+            futures::join!(delete_groups, Box::pin(write_without_backup(reports, tier, folder)));
+        }
         Duty::Report { interval, writes } => {
             let mut writer = Writer {
                 reports,
@@ -72,6 +91,7 @@ async fn work(reports: &Reports, tier: &Tier, ages: &Ages, duty: Duty) {
                 pause: interval / CATALOGS_AN_INTERVAL,
                 advances_at: clock.now(),
                 repeats_at: clock.now(),
+                written: reports.image(),
             };
             let mut records_ms = 0;
             loop {
@@ -114,6 +134,8 @@ struct Writer<'a> {
     advances_at: Duration,
     /// A partition that is stuck must not keep new topics and users out of the back-up.
     repeats_at: Duration,
+    /// The metadata of the last catalog.
+    written: Arc<MetadataImage>,
 }
 
 impl Writer<'_> {
@@ -122,22 +144,19 @@ impl Writer<'_> {
         let store = image.object_store.as_ref().filter(|store| store.backs_up_within().is_some())?;
         let backup = store.backup.filter(|_| !image.access.is_pending())?;
         let advances = times.complete_ms > backup.complete_ms;
-        if now < if advances { self.advances_at } else { self.repeats_at } {
+        let due_at = if advances { self.advances_at } else { self.repeats_at };
+        if now < due_at && !is_outdated(&self.written, &image) {
             return None;
         }
         let catalog = v1::BackupCatalog {
             complete_ms: times.complete_ms.max(backup.complete_ms),
             records_ms: if advances { times.records_ms } else { backup.records_ms },
-            topics: image.topics.values().filter(|topic| !is_internal(&topic.name)).cloned().collect(),
-            settings: Some(v1::ClusterSettings::clone(&image.settings)),
-            quotas: Some(image.quotas.to_wire()),
-            access: (!image.access.is_off() || image.access.has_logins()).then(|| image.access.to_wire()),
-            spills: store.spills,
             interval_ms: backup.interval_ms,
-            feature_level: image.feature_level.to_wire(),
+            ..catalog_of(&image)
         };
         self.tier.backups.save_catalog(own_folder(&image), &catalog, self.reports.node.cluster_ms()?).await;
         self.repeats_at = now + 2 * self.pause;
+        self.written = Arc::clone(&image);
         if advances {
             let saved =
                 if times.records_ms > 0 { Step::Saved(times) } else { Step::SavedMs(times.complete_ms) };
@@ -146,4 +165,45 @@ impl Writer<'_> {
         }
         Some(())
     }
+}
+
+/// Never returns.
+async fn write_without_backup(reports: &Reports, tier: &Tier, folder: ClusterId) {
+    let clock = &reports.host.clock;
+    let (mut written, mut repeats_at) = (reports.image(), clock.now());
+    loop {
+        let image = reports.image();
+        let is_due = clock.now() >= repeats_at || is_outdated(&written, &image);
+        if let Some(now_ms) = reports.node.cluster_ms().filter(|_| is_due && !image.access.is_pending()) {
+            tier.backups.save_catalog(folder, &catalog_of(&image), now_ms).await;
+            written = image;
+            repeats_at = clock.now() + REPEAT_EVERY;
+        }
+        clock.sleep(LOOK_EVERY).await;
+    }
+}
+
+/// A catalog that promises no back-up.
+fn catalog_of(image: &MetadataImage) -> v1::BackupCatalog {
+    v1::BackupCatalog {
+        topics: image.topics.values().filter(|topic| !is_internal(&topic.name)).cloned().collect(),
+        settings: Some(v1::ClusterSettings::clone(&image.settings)),
+        quotas: Some(image.quotas.to_wire()),
+        access: (!image.access.is_off() || image.access.has_logins()).then(|| image.access.to_wire()),
+        spills: image.object_store.as_ref().is_some_and(|store| store.spills),
+        feature_level: image.feature_level.to_wire(),
+        ..Default::default()
+    }
+}
+
+/// True after a change that a recovery can't find out by itself. Uploads and elections are no such changes.
+fn is_outdated(written: &MetadataImage, now: &MetadataImage) -> bool {
+    let differ = |(old, new): (&v1::TopicInfo, &v1::TopicInfo)| {
+        let mut partitions = old.partitions.iter().zip(&new.partitions);
+        (&old.topic_id, old.config, &old.kafka_settings) != (&new.topic_id, new.config, &new.kafka_settings)
+            || partitions.any(|(old, new)| old.replicas != new.replicas)
+    };
+    written.topics.len() != now.topics.len()
+        || written.topics.values().zip(now.topics.values()).any(differ)
+        || (&written.settings, &written.quotas, &written.access) != (&now.settings, &now.quotas, &now.access)
 }

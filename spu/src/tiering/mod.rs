@@ -43,7 +43,7 @@ pub(crate) struct Prepared {
 
 /// The running work. Dropping it stops all of it.
 pub(crate) struct Tiering {
-    _tasks: [Task; 2],
+    _tasks: Vec<Task>,
     _thread: oneshot::Sender<()>,
 }
 
@@ -60,7 +60,7 @@ impl Prepared {
     pub(crate) fn start(self, host: &Host, controllers: Controllers, images: Images) -> Tiering {
         let Self { node, changes, due, recoveries, tier } = self;
         let reports = Reports { host: host.clone(), node: node.clone(), controllers, images: images.clone() };
-        let tasks = [
+        let mut tasks = vec![
             host.tasks.spawn("remote changes", reports.clone().send_changes(changes)),
             host.tasks.spawn("store reports", reports.clone().watch_store()),
         ];
@@ -84,6 +84,8 @@ impl Prepared {
                     let _ = dropped.await;
                 })
             });
+        } else {
+            tasks.push(host.tasks.spawn("recovery", recovery::serve(reports, None, recoveries)));
         }
         Tiering { _tasks: tasks, _thread: thread }
     }

@@ -201,7 +201,7 @@ def a_recovered_cluster_has_the_same_logins_and_no_deleted_record(it: Company) -
         it.cluster.kill(server)
         shutil.rmtree(it.folder / server, ignore_errors=True)
     it.cluster.start_all()
-    it.run("cluster recover --take-over")
+    it.run("cluster recover --take-over --lost-nodes all")
     assert list(map(it.run, lists)) == before
     read = it.says(it.by_token(it.issuer.token()), "consume kept --from earliest --until-end")
     assert read.split() == ["2", "3"], read

@@ -27,6 +27,7 @@ Each seed draws its features. With these flags, the runs have only those that ar
   --object-store  remote storage, in a store that is slow, fails and loses answers
   --recovery      spilling, a back-up, lost objects, and a new cluster from the store
   --disaster      a second cluster is lost and recovered beside the planned path, while a program copies its records
+  --adoption      a second cluster loses its controller, alone or with disks or its bucket; new ones take over the rest
   --mirrors       mirrors to a second cluster and from it, and their promotion
   --queues        a share group with dead letters
   --kafka         Kafka clients: idempotent producers, both kinds of groups, transactions

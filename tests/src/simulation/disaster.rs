@@ -172,7 +172,7 @@ impl Disaster<'_> {
                 new.client.metadata().object_store.is_some()
             })
             .await?;
-        let mut request = RecoverRequest { take_over: true, ..Default::default() };
+        let mut request = RecoverRequest { take_over: true, all_are_lost: true, ..Default::default() };
         let node = new.client.node(SpuId(1));
         if lacks_room {
             self.observer.line("a disaster leaves too little room");

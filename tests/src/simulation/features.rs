@@ -55,12 +55,14 @@ pub enum Feature {
     Kept,
     /// A small cluster beside the main one is lost and recovered, while a program copies its records.
     Disaster,
+    /// A cluster of three nodes beside the main one loses its controller, alone or with disks or its bucket.
+    Adoption,
 }
 
 impl Feature {
     /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
     /// seeds keep theirs.
-    const ALL: [(Self, &str, u64); 19] = [
+    const ALL: [(Self, &str, u64); 20] = [
         (Self::Compacted, "--compacted", 3),
         (Self::Transactions, "--transactions", 2),
         (Self::ObjectStore, "--object-store", 2),
@@ -80,6 +82,7 @@ impl Feature {
         (Self::Witness, "--witness", 3),
         (Self::Kept, "--kept", 3),
         (Self::Disaster, "--disaster", 3),
+        (Self::Adoption, "--adoption", 2),
     ];
 
     /// The feature that a flag of `simulate` names.

@@ -32,6 +32,7 @@
 //!
 //! [`run_one_machine`] runs a cluster of one node instead.
 
+mod adoption;
 mod aftermath;
 mod aging;
 mod clocks;

@@ -24,8 +24,8 @@ use super::side_topics::{self, SideTopic};
 use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{OUTPUT, Transacted};
 use super::{
-    aftermath, aging, clocks, copies, disaster, disk_drain, groups, kafka, kept, memory, mirrors, operators,
-    queues, relocations, tiered, transactions, upgrade, witness,
+    adoption, aftermath, aging, clocks, copies, disaster, disk_drain, groups, kafka, kept, memory, mirrors,
+    operators, queues, relocations, tiered, transactions, upgrade, witness,
 };
 
 /// The main topic. The producers write to it during the whole run.
@@ -183,20 +183,20 @@ async fn run_phases(observer: &Observer, doomed: TopicId) -> Result<(), Problem>
     let aging = observer.has(Feature::Aging).then(|| aging::run(observer).boxed_local());
     let kept = observer.has(Feature::Kept).then(|| kept::run(observer).boxed_local());
     let disaster = observer.has(Feature::Disaster).then(|| disaster::run(observer).boxed_local());
+    let adoption = observer.has(Feature::Adoption).then(|| adoption::run(observer).boxed_local());
     let always = [writers.boxed_local(), upgrade::finalise(observer).boxed_local()];
-    let run = async {
-        try_join_all(
-            always
-                .into_iter()
-                .chain([mirrors, queues, growing, kafka, aging, kept, disaster].into_iter().flatten()),
-        )
-        .await?;
-        Box::pin(tiered::judge(observer, doomed)).await?;
-        observer.committed_events().await?;
-        aftermath::prepare(observer).await?;
-        copies::judge(observer).await?;
-        OptionFuture::from(recovery.as_ref().map(|it| Box::pin(it.judge()))).await.unwrap_or(Ok(()))
-    };
+    let run =
+        async {
+            try_join_all(always.into_iter().chain(
+                [mirrors, queues, growing, kafka, aging, kept, disaster, adoption].into_iter().flatten(),
+            ))
+            .await?;
+            Box::pin(tiered::judge(observer, doomed)).await?;
+            observer.committed_events().await?;
+            aftermath::prepare(observer).await?;
+            copies::judge(observer).await?;
+            OptionFuture::from(recovery.as_ref().map(|it| Box::pin(it.judge()))).await.unwrap_or(Ok(()))
+        };
     tokio::select! {
         biased;
         result = run => result,

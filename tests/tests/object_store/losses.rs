@@ -13,14 +13,14 @@ use crate::rig::{PATIENCE, Rig, config, layout, numbers, record};
 use crate::store::Store;
 
 /// Runs a line of the shell. Its arguments are `$0`, `$1` and so on.
-fn shell(script: &str, arguments: &[&Path]) -> Result<String> {
+pub(crate) fn shell(script: &str, arguments: &[&Path]) -> Result<String> {
     let output = Command::new("sh").args(["-ec", script]).args(arguments).output()?;
     ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
 /// Runs a command once. It must end with `code`, and say these words.
-async fn says(cluster: &LocalCluster, line: &str, code: i32, words: &str) -> Result<String> {
+pub(crate) async fn says(cluster: &LocalCluster, line: &str, code: i32, words: &str) -> Result<String> {
     let ended = cluster.command(&line.split(' ').collect::<Vec<_>>()).await?;
     let said = (ended.stdout + &ended.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
     ensure!(
@@ -39,7 +39,7 @@ async fn empty_cluster(flags: &[String], more: &[&str]) -> Result<LocalCluster> 
     Ok(cluster)
 }
 
-async fn until_health(cluster: &LocalCluster, words: &str) -> Result<()> {
+pub(crate) async fn until_health(cluster: &LocalCluster, words: &str) -> Result<()> {
     let look = || async {
         let said = cluster.command(&["cluster", "health", "-o", "wide"]).await?.stdout;
         ensure!(said.split_whitespace().collect::<Vec<_>>().join(" ").contains(words), "{said}");
@@ -48,11 +48,11 @@ async fn until_health(cluster: &LocalCluster, words: &str) -> Result<()> {
     eventually(PATIENCE, words, look).await
 }
 
-async fn commit(rig: &Rig, offset: u64) -> Result<()> {
+pub(crate) async fn commit(rig: &Rig, offset: u64) -> Result<()> {
     Ok(rig.client.group("billing").reset([(rig.partition, Offset::new(offset)?)].into()).await?)
 }
 
-async fn committed(rig: &Rig) -> Result<Option<u64>> {
+pub(crate) async fn committed(rig: &Rig) -> Result<Option<u64>> {
     let ask = || async { Ok(rig.client.group("billing").committed().await?) };
     Ok(eventually(PATIENCE, "a coordinator", ask).await?.get(&rig.partition).map(|offset| offset.get()))
 }
@@ -126,7 +126,7 @@ pub(crate) async fn a_take_over_waits_for_the_end_of_the_original_and_keeps_clie
     until_health(&new, "serves no client until somebody runs").await?;
     says(&new, "topic create t --timeout 2s", 124, "until its recovery").await?;
     for flags in ["", " --dry-run"] {
-        says(&new, &format!("cluster recover --take-over{flags}"), 1, "still runs").await?;
+        says(&new, &format!("cluster recover --take-over --lost-nodes 1{flags}"), 1, "still runs").await?;
     }
     is_complete(&old).await?;
     let partition = old.partition;
@@ -138,10 +138,10 @@ pub(crate) async fn a_take_over_waits_for_the_end_of_the_original_and_keeps_clie
         eventually(PATIENCE, "a coordinator", ask).await
     };
     let (offsets, said) =
-        tokio::join!(early, says(&new, "cluster recover --take-over --wait", 0, "1 groups"));
+        tokio::join!(early, says(&new, "cluster recover --take-over --lost-nodes 1 --wait", 0, "1 groups"));
     said?;
     assert_eq!(offsets?.get(&partition), Some(&Offset::new(70)?), "the first answer has the offset");
-    says(&new, "cluster recover --take-over", 0, "has ended before").await?;
+    says(&new, "cluster recover --take-over --lost-nodes 1", 0, "has ended before").await?;
     Rig::of(new, None).await?.has(0..100).await
 }
 
@@ -173,9 +173,9 @@ pub(crate) async fn a_stray_producer_and_a_late_partition_do_no_harm(store: Stor
     let client = new.online().await?;
     client.admin().create_topic("stray", local(1)).await?;
     client.producer("stray").build().await?.send(Record::new("idempotent")).await?.await?;
-    says(&new, "cluster recover --take-over", 1, "this cluster has topics").await?;
+    says(&new, "cluster recover --take-over --lost-nodes 1", 1, "this cluster has topics").await?;
     client.admin().delete_topic("stray").await?;
-    says(&new, "cluster recover --take-over", 0, "1 topics").await?;
+    says(&new, "cluster recover --take-over --lost-nodes 1", 0, "1 topics").await?;
     let new = Rig::of(new, None).await?;
     new.client.producer("t").build().await?.send(record(2).partition(1)).await?.await?;
     is_complete(&new).await?;
@@ -266,23 +266,4 @@ pub(crate) async fn a_deleted_topic_comes_back_from_an_earlier_state_of_the_buck
     ensure!(old.client.wait_metadata(PATIENCE, |image| image.topic_by_name("t").is_some()).await);
     assert_eq!(numbers(old.client.consumer("t").start(StartAt::Earliest)).await?, Vec::from_iter(0..300));
     Ok(())
-}
-
-pub(crate) async fn the_disks_of_a_cluster_without_controllers_fill_a_new_one(store: Store) -> Result<()> {
-    let mut old = Rig::start(&store, 1, local(1)).await?;
-    old.produce(0..300).await?;
-    old.cluster.controller(1).kill();
-    old.cluster.spu(1).kill();
-    let directory = old.cluster.data(1).join("partitions").join(old.partition.to_string());
-    let file = old.cluster.scratch().root().join("t.export");
-    let exported = plimsoll_tests::run_to_end(
-        &["log", "export", &directory.to_string_lossy(), "--file", &file.to_string_lossy()],
-        "",
-    )
-    .await?;
-    ensure!(exported.code == Some(0), "{}", exported.stderr);
-
-    let new = Rig::of(empty_cluster(&[], &[]).await?, Some(local(1))).await?;
-    says(&new.cluster, &format!("topic import t --file {}", file.display()), 0, "300 records").await?;
-    new.has(0..300).await
 }

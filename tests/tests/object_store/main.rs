@@ -1,6 +1,7 @@
 //! Remote storage with real processes. The quick suite uses a directory as the store, and `scripts/test --full object-store`
 //! a real `MinIO`.
 
+mod adoption;
 mod faults;
 #[expect(clippy::disallowed_methods, reason = "a client of the test itself")]
 mod kafka;
@@ -53,7 +54,9 @@ mod directory {
         losses::too_little_room_is_told_and_remote_storage_is_the_way_out,
         losses::damaged_records_of_the_only_replica_come_from_the_backup,
         losses::a_deleted_topic_comes_back_from_an_earlier_state_of_the_bucket,
-        losses::the_disks_of_a_cluster_without_controllers_fill_a_new_one,
+        adoption::new_controllers_take_over_the_disks_and_the_objects_without_a_backup,
+        adoption::a_take_over_waits_for_each_disk_that_is_not_called_lost,
+        adoption::without_a_store_the_records_and_groups_come_back,
         recovery::a_leader_that_lacks_records_takes_them_from_the_backup,
     }
 }

@@ -37,8 +37,10 @@ async fn recovered(store: &Store, spus: u32, takes_over: bool) -> Result<(Rig, u
     let mut cluster =
         Rig::cluster(Scratch::new()?, layout(spus), &[store.flags(), vec![flag.to_owned()]].concat())?;
     cluster.online().await?;
-    let command =
-        |takes_over| &["cluster", "recover", "-o", "json", "--take-over"][..4 + usize::from(takes_over)];
+    let command = |takes_over| {
+        &["cluster", "recover", "-o", "json", "--take-over", "--lost-nodes=all"]
+            [..4 + 2 * usize::from(takes_over)]
+    };
     let wrong = cluster.command(command(!takes_over)).await?;
     ensure!(wrong.stderr.contains("object_store_read_only"), "{}", wrong.stderr);
     // The newest entry of the controllers then changes nothing that nodes see.
@@ -146,10 +148,14 @@ pub(crate) async fn a_rehearsal_changes_nothing_and_a_take_over_fences_the_old_c
     new.says(&["cluster", "object-store", "--backup-interval", "off"], "5s -> off").await?;
     let is_empty = || async {
         let left = store.everything().await;
-        ensure!(!left.iter().any(|name| name.ends_with("records") || name.contains("catalog/")), "{left:#?}");
+        ensure!(!left.iter().any(|name| name.ends_with("records") || name.contains("groups-")), "{left:#?}");
         Ok(())
     };
-    eventually(PATIENCE, "the objects are deleted", is_empty).await
+    eventually(PATIENCE, "the objects are deleted", is_empty).await?;
+    let reader = [store.flags(), vec!["--object-store-read-only".to_owned()]].concat();
+    let mut later = Rig::cluster(Scratch::new()?, layout(1), &reader)?;
+    later.online().await?;
+    crate::losses::says(&later, "cluster recover --dry-run", 0, "but no back-up").await.map(drop)
 }
 
 pub(crate) async fn a_late_backup_is_one_alert(store: Store) -> Result<()> {

@@ -118,6 +118,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Peer/Replicate", SERVERS, nothing),
     call("plimsoll.v1.Peer/Ping", SERVERS, nothing),
     call("plimsoll.v1.Peer/Standing", SERVERS, nothing),
+    call("plimsoll.v1.Peer/Logs", SERVERS, nothing),
     call("plimsoll.v1.Peer/ReadCopy", SERVERS, nothing),
     call("plimsoll.v1.Peer/PrepareMoves", SERVERS, nothing),
     // Without a batch, the node refuses the request in another way.

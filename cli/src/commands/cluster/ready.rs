@@ -45,7 +45,7 @@ pub(crate) async fn run(args: ReadyArgs, host: &Host) -> Outcome {
 const RECOVERING: &str = "the cluster waits for the end of its recovery";
 
 fn is_recovering(status: &ClusterStatusResponse) -> bool {
-    status.object_store.as_ref().is_some_and(ObjectStoreInfo::is_recovering)
+    status.is_adopting || status.object_store.as_ref().is_some_and(ObjectStoreInfo::is_recovering)
 }
 
 /// A full disk is no obstacle. Consumers that wait for a healthy server may be the ones that free it.

@@ -1,4 +1,4 @@
-//! `plimsoll cluster recover`: fills a new cluster from the back-up in its object store.
+//! `plimsoll cluster recover`: fills a new cluster from its object store, and from the disks of the old cluster.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -25,6 +25,15 @@ pub(crate) struct RecoverArgs {
     /// Fences the old cluster out of the store for good. Without it this is a rehearsal, whose nodes need object_store_read_only
     #[arg(long)]
     take_over: bool,
+    /// Storage nodes of the old cluster whose disks are gone for good, as 1,3 or as all. A take-over waits for all other disks
+    #[arg(long, value_name = "IDS", requires = "take_over", value_parser = lost_nodes)]
+    lost_nodes: Option<LostNodes>,
+    /// Takes only the old disks, because the object store is lost or there was none. Names, settings and users do not come back
+    #[arg(long, conflicts_with_all = ["take_over", "from"])]
+    disks_only: bool,
+    /// Name for the topic with this id, which is otherwise recovered-ID; repeat it for each
+    #[arg(long, value_name = "ID=NAME", requires = "disks_only")]
+    name: Vec<String>,
     /// Takes over even if the old cluster still runs
     #[arg(long, requires = "take_over")]
     fence_running_cluster: bool,
@@ -46,6 +55,20 @@ pub(crate) struct RecoverArgs {
     change: ChangeArgs,
 }
 
+#[derive(Clone, Debug)]
+enum LostNodes {
+    All,
+    These(Vec<u32>),
+}
+
+fn lost_nodes(text: &str) -> Result<LostNodes, &'static str> {
+    if text == "all" {
+        return Ok(LostNodes::All);
+    }
+    let ids: Result<_, _> = text.split(',').map(str::parse).collect();
+    ids.map(LostNodes::These).map_err(|_| "expected ids of storage nodes, such as 1,3, or all")
+}
+
 #[derive(Serialize)]
 struct Recovered {
     folder: String,
@@ -54,6 +77,11 @@ struct Recovered {
     topics: u64,
     groups: u64,
     users: u64,
+    /// Partitions with a log on the disks of the old cluster, and those without one.
+    partitions_on_disks: u64,
+    other_partitions: u64,
+    /// The topics on those disks that no catalog lists.
+    unlisted_topics: Vec<String>,
     download_bytes: u64,
     /// Room on all disks together.
     room_bytes: u64,
@@ -74,6 +102,10 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
     let request = |folder, dry_run| RecoverRequest {
         folder,
         take_over: args.take_over,
+        lost_spus: if let Some(LostNodes::These(ids)) = &args.lost_nodes { ids.clone() } else { Vec::new() },
+        all_are_lost: matches!(args.lost_nodes, Some(LostNodes::All)),
+        disks_only: args.disks_only,
+        names: args.name.clone(),
         dry_run,
         attempt: 0,
         fences_running: args.fence_running_cluster,
@@ -86,11 +118,7 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
     let mut found =
         node.recover(request(args.from.map(|id| id.to_string()).unwrap_or_default(), true)).await?;
     if !found.was_recovered {
-        say(format!(
-            "found the back-up {}; {}",
-            found.folder,
-            words::backup_age(found.complete_ms, host.clock.wall_ms())
-        ));
+        sources(&found, host.clock.wall_ms()).into_iter().for_each(say);
     }
     if found.has_newer_offsets {
         say(
@@ -111,6 +139,9 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
         topics,
         groups,
         users,
+        partitions_on_disks,
+        other_partitions,
+        unlisted_topics,
         download_bytes,
         room_bytes,
         fits,
@@ -124,6 +155,9 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
         topics,
         groups,
         users,
+        partitions_on_disks,
+        other_partitions,
+        unlisted_topics,
         download_bytes,
         room_bytes,
         fits,
@@ -134,12 +168,50 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
         .print(args.change)
 }
 
+/// Tells where the records come from, and which ones do not come back.
+fn sources(found: &RecoverResponse, now_ms: u64) -> Vec<String> {
+    let RecoverResponse { folder, partitions_on_disks, other_partitions, .. } = found;
+    let (store, others) = if folder.is_empty() {
+        (
+            "without a catalog, no names, settings, users or records of the object store come back"
+                .to_owned(),
+            "are empty",
+        )
+    } else if found.lacks_backup {
+        (
+            format!("found the catalog {folder}, but no back-up"),
+            "keep only the records that remote storage has uploaded",
+        )
+    } else {
+        (
+            format!("found the back-up {folder}; {}", words::backup_age(found.complete_ms, now_ms)),
+            "come from the back-up",
+        )
+    };
+    let mut lines = vec![store];
+    if *partitions_on_disks > 0 {
+        lines.push(format!("partitions that go on from their logs on the old disks: {partitions_on_disks}"));
+    }
+    if *other_partitions > 0 {
+        lines.push(format!("partitions that are on none of the disks, and {others}: {other_partitions}"));
+    }
+    let unlisted = found.unlisted_topics.iter();
+    lines.extend(unlisted.map(|topic| format!("only on the disks, and kept without limits: {topic}")));
+    lines
+}
+
 fn in_words(found: &RecoverResponse, takes_over: bool, has_downloaded: bool) -> String {
     let RecoverResponse { folder, topics, groups, users, .. } = found;
     if found.was_recovered {
         return format!("nothing: the recovery from {folder} has ended before, and is not repeated");
     }
+    if folder.is_empty() {
+        return format!("{topics} topics from the old disks, with the offsets of their groups");
+    }
     let purpose = if takes_over { "in the place of the old cluster" } else { "as a rehearsal" };
+    if found.lacks_backup {
+        return format!("{topics} topics, {users} users and the groups on the old disks {purpose}");
+    }
     let mut what = format!("{topics} topics, {groups} groups and {users} users {purpose}");
     if !found.remote_topics.is_empty() {
         what.push_str(&format!("; remote storage is turned on for {}", found.remote_topics.join(", ")));

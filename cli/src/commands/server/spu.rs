@@ -237,6 +237,13 @@ const KEYS: &[Key] = &[
     object_store::KMS_KEY,
     object_store::READ_ONLY,
     object_store::AWAIT_RECOVERY,
+    key(
+        "former_cluster",
+        Kind::Text,
+        "",
+        "Id of a cluster whose controllers are lost; gives its data directories to the new controllers, with all records",
+    )
+    .absent("none"),
     tls::CA,
     tls::CERT,
     tls::KEY,

@@ -51,6 +51,10 @@ impl Peer for FakeNode {
         Err(Status::unimplemented("nobody follows here"))
     }
 
+    async fn logs(&self, _: Request<v1::LogsRequest>) -> Result<Response<v1::LogsResponse>, Status> {
+        Err(Status::unimplemented("it has no disks of a former cluster"))
+    }
+
     async fn read_copy(
         &self,
         _: Request<v1::ReadCopyRequest>,

@@ -95,8 +95,8 @@ impl<'a> RemoteHandle<'a> {
         self,
         request: v1::RecoverRequest,
     ) -> Result<v1::RecoverResponse, ErrorDetail> {
-        let links = self.node.shared().remote.links.get().filter(|links| links.tier.is_some());
-        let (links, (reply, answer)) = (links.ok_or_else(|| refusal::invalid(NO_STORE))?, oneshot::channel());
+        let links = self.node.shared().remote.links.get().ok_or_else(refusal::shutting_down)?;
+        let (reply, answer) = oneshot::channel();
         links.recoveries.try_send((request, reply)).map_err(|_| refusal::busy("recoveries"))?;
         answer.await.map_err(|_| refusal::shutting_down())?
     }

@@ -1,12 +1,14 @@
-//! Fills an unused cluster from a back-up in its object store (`docs/rfcs/0058-recovery.md`).
+//! Fills an unused cluster from its object store, and from the disks of the old cluster (`docs/rfcs/0058-recovery.md`).
 //!
 //! ```text
 //!   order    for a command: looks, fences the old cluster, and commits the begin
 //!   topics   for the cluster, from the begin on: users, topics, and the end
+//!   disks    what the old disks add to both, and the whole recovery if no catalog is left
 //! ```
 //!
 //! Each step is safe to repeat. After the end, the leaders of the partitions take their groups and records.
 
+mod disks;
 mod order;
 mod other_backups;
 mod steps;
@@ -17,7 +19,7 @@ use std::time::Duration;
 
 use plimsoll_host::Task;
 use plimsoll_proto::v1::{self, ErrorDetail};
-use plimsoll_tier::Tier;
+use plimsoll_tier::{SignsOfLife, Tier};
 use tokio::sync::{mpsc, watch};
 
 use super::reports::Reports;
@@ -39,27 +41,47 @@ struct Running {
 pub(super) async fn run(reports: Reports, tier: Arc<Tier>, calls: mpsc::Receiver<RecoveryCall>) {
     let steps = Steps { reports, tier };
     futures::join!(
-        serve(&steps, calls),
+        serve(steps.reports.clone(), Some(steps.tier.clone()), calls),
         Box::pin(topics::run(&steps)),
         Box::pin(other_backups::tell(&steps))
     );
 }
 
 /// Works for the latest request, and tells its result to each repetition of it.
-async fn serve(steps: &Steps, mut calls: mpsc::Receiver<RecoveryCall>) {
-    let host = &steps.reports.host;
+pub(super) async fn serve(
+    reports: Reports,
+    tier: Option<Arc<Tier>>,
+    mut calls: mpsc::Receiver<RecoveryCall>,
+) {
+    let host = &reports.host;
     let silent_since = watch::Sender::default();
     let mut latest: Option<Running> = None;
     while let Some((request, reply)) = calls.recv().await {
         latest.take_if(|running| running.request != request);
         let running = latest.get_or_insert_with(|| {
             let (tell, outcome) = watch::channel(Ok(v1::RecoverResponse::default()));
-            let order =
-                Order { steps: steps.clone(), request: request.clone(), silent_since: silent_since.clone() };
-            let work = async move { drop(tell.send_replace(Box::pin(order.run()).await)) };
+            let order = carry_out(reports.clone(), tier.clone(), request.clone(), silent_since.clone());
+            let work = async move { drop(tell.send_replace(Box::pin(order).await)) };
             Running { request, outcome, _task: host.tasks.spawn("recover", work) }
         });
         let _ = host.clock.timeout(ANSWER_MAX, running.outcome.changed()).await;
         drop(reply.send(running.outcome.borrow().clone()));
     }
+}
+
+async fn carry_out(
+    reports: Reports,
+    tier: Option<Arc<Tier>>,
+    request: v1::RecoverRequest,
+    silent_since: watch::Sender<Option<SignsOfLife>>,
+) -> Outcome {
+    match tier {
+        _ if request.disks_only => disks::recover(&reports, &request).await,
+        Some(tier) => Order { steps: Steps { reports, tier }, request, silent_since }.run().await,
+        None => Err(invalid(format!("the node has no setting object_store; {}", disks::WITHOUT_CATALOG))),
+    }
+}
+
+fn invalid(why: String) -> ErrorDetail {
+    ErrorDetail::not_written(v1::Reason::InvalidArgument, why)
 }

@@ -11,9 +11,10 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason, change_backup_request::Step}
 use plimsoll_tier::SignsOfLife;
 use tokio::sync::watch;
 
-use super::Outcome;
+use super::disks::{OldDisks, WITHOUT_CATALOG};
 use super::steps::Steps;
 use super::topics::{becomes_remote, download_of};
+use super::{Outcome, invalid};
 
 /// A running cluster renews its claim each minute.
 const WATCH_MAX: Duration = Duration::from_secs(70);
@@ -45,6 +46,7 @@ impl Order {
         }
         let has_begun = store.recovering_from == folder.to_bytes();
         let mut catalog = steps.read(|| backups.catalog(folder)).await?;
+        let disks = OldDisks::ask(&steps.reports).await?;
         let mut claim = self.request.take_over.then(v1::StoreClaim::default);
         let downloads = catalog.topics.iter().filter_map(download_of).collect();
         let room = steps
@@ -54,6 +56,9 @@ impl Order {
             true => store.remote_from_bytes,
             false => self.remote_from_bytes(&catalog, &room)?,
         };
+        if !has_begun && self.request.take_over {
+            disks.check_lost(&steps.reports.image(), &catalog, &self.request)?;
+        }
         if !has_begun && self.request.take_over && !self.request.fences_running {
             self.check_stopped(folder, &catalog).await?;
         }
@@ -64,6 +69,7 @@ impl Order {
             catalog = steps.read(|| backups.catalog(folder)).await?;
         }
         let mut found = self.summary(folder, &catalog, remote_from_bytes).await?;
+        disks.describe(&catalog.topics, &mut found);
         found.room_bytes = room.room_bytes;
         found.fits = room.remote_from_bytes == Some(remote_from_bytes);
         if begins {
@@ -116,7 +122,9 @@ impl Order {
         for folder in &all {
             let content = self.steps.read(|| tier.backups.catalog(*folder)).await.map(|catalog| {
                 let age_s = reports.host.clock.wall_ms().saturating_sub(catalog.complete_ms) / 1000;
-                let age = if catalog.complete_ms == 0 {
+                let age = if catalog.interval_ms == 0 {
+                    "only their catalog".to_owned()
+                } else if catalog.complete_ms == 0 {
                     "never complete".to_owned()
                 } else {
                     format!("{age_s} s old")
@@ -127,7 +135,7 @@ impl Order {
         }
         let url = tier.store.url();
         Err(invalid(match choices.strip_prefix("; ") {
-            None => format!("{url} has no back-up of another cluster"),
+            None => format!("{url} has no back-up and no catalog of another cluster; {WITHOUT_CATALOG}"),
             Some(choices) => format!("{url} has the back-ups {choices}; choose one with --from"),
         }))
     }
@@ -167,7 +175,9 @@ impl Order {
         if overdue_ms > SURELY_OVERDUE_MS || self.silent_since.borrow().as_ref() == Some(&first) {
             return Ok(());
         }
-        let until = clock.now() + Duration::from_millis(catalog.interval_ms).min(WATCH_MAX);
+        let interval =
+            Some(Duration::from_millis(catalog.interval_ms)).filter(|interval| !interval.is_zero());
+        let until = clock.now() + interval.unwrap_or(WATCH_MAX).min(WATCH_MAX);
         while clock.now() < until {
             clock.sleep(WATCH_EVERY).await;
             if look().await? != first {
@@ -193,6 +203,7 @@ impl Order {
             is_done: true,
             folder: folder.to_string(),
             complete_ms: catalog.complete_ms,
+            lacks_backup: catalog.interval_ms == 0,
             topics: count(catalog.topics.len()),
             users: catalog.access.as_ref().map_or(0, |access| count(access.users.len())),
             download_bytes: downloaded.filter_map(download_of).flat_map(|download| download.bytes).sum(),
@@ -236,8 +247,4 @@ fn start(folder: ClusterId, claim: Option<v1::StoreClaim>, catalog: &v1::BackupC
         catalog: Some(v1::BackupCatalog { topics: Vec::new(), access: None, settings, quotas, ..*catalog }),
         ..Default::default()
     }
-}
-
-fn invalid(why: String) -> ErrorDetail {
-    ErrorDetail::not_written(Reason::InvalidArgument, why)
 }

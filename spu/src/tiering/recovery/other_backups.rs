@@ -19,8 +19,11 @@ pub(super) async fn tell(steps: &Steps) {
     let own = own_folder(&reports.image());
     // A cluster without this permission on the store works all the same.
     let folders = steps.read(|| tier.backups.folders()).await.unwrap_or_default();
-    let others: Vec<String> =
-        folders.iter().filter(|folder| **folder != own).take(NAMED_MAX).map(ToString::to_string).collect();
+    let mut others = Vec::new();
+    for folder in folders.into_iter().filter(|folder| *folder != own).take(NAMED_MAX) {
+        let catalog = steps.read(|| tier.backups.catalog(folder)).await;
+        others.extend(catalog.is_ok_and(|catalog| catalog.interval_ms > 0).then(|| folder.to_string()));
+    }
     if others.is_empty() {
         return;
     }

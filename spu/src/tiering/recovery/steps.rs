@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_host::Host;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, change_backup_request::Step};
 use plimsoll_tier::{StoreError, Tier};
@@ -23,13 +24,7 @@ pub(super) struct Steps {
 
 impl Steps {
     pub(super) async fn send(&self, step: Step) -> Result<v1::ChangeBackupResponse, ErrorDetail> {
-        let passes = |detail: &ErrorDetail| {
-            matches!(
-                detail.reason(),
-                Reason::NoQuorum | Reason::NoPlacement | Reason::TopicExists | Reason::StaleIncarnation
-            )
-        };
-        self.patiently(passes, || self.reports.change_backup(step.clone())).await
+        send(&self.reports, step).await
     }
 
     pub(super) async fn read<T, F: Future<Output = Result<T, StoreError>>>(
@@ -37,25 +32,34 @@ impl Steps {
         read: impl Fn() -> F,
     ) -> Result<T, ErrorDetail> {
         let passes = |error: &StoreError| !matches!(error, StoreError::Damaged(_));
-        self.patiently(passes, read)
+        patiently(&self.reports.host, passes, read)
             .await
             .map_err(|error| ErrorDetail::unknown(Reason::TimedOut, error.to_string()))
     }
+}
 
-    async fn patiently<T, E, F: Future<Output = Result<T, E>>>(
-        &self,
-        passes: impl Fn(&E) -> bool,
-        step: impl Fn() -> F,
-    ) -> Result<T, E> {
-        let clock = &self.reports.host.clock;
-        let until = clock.now() + STEP_MAX;
-        let mut backoff = Backoff::new(FIRST_PAUSE, PAUSE_MAX, &self.reports.host.random);
-        loop {
-            match step().await {
-                Err(error) if passes(&error) && clock.now() < until => {}
-                outcome => return outcome,
-            }
-            clock.sleep(backoff.next_pause()).await;
+pub(super) async fn send(reports: &Reports, step: Step) -> Result<v1::ChangeBackupResponse, ErrorDetail> {
+    let passes = |detail: &ErrorDetail| {
+        matches!(
+            detail.reason(),
+            Reason::NoQuorum | Reason::NoPlacement | Reason::TopicExists | Reason::StaleIncarnation
+        )
+    };
+    patiently(&reports.host, passes, || reports.change_backup(step.clone())).await
+}
+
+async fn patiently<T, E, F: Future<Output = Result<T, E>>>(
+    host: &Host,
+    passes: impl Fn(&E) -> bool,
+    step: impl Fn() -> F,
+) -> Result<T, E> {
+    let until = host.clock.now() + STEP_MAX;
+    let mut backoff = Backoff::new(FIRST_PAUSE, PAUSE_MAX, &host.random);
+    loop {
+        match step().await {
+            Err(error) if passes(&error) && host.clock.now() < until => {}
+            outcome => return outcome,
         }
+        host.clock.sleep(backoff.next_pause()).await;
     }
 }

@@ -8,6 +8,7 @@ use plimsoll_proto::ids::{ClusterId, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, SpuState, change_backup_request::Step};
 
+use super::disks::OldDisks;
 use super::steps::Steps;
 
 const AT_ONCE: usize = 16;
@@ -70,13 +71,22 @@ async fn recover(steps: &Steps, folder: ClusterId) -> Result<(), ErrorDetail> {
     }
     let image = steps.reports.image();
     let remote_from_bytes = image.object_store.as_ref().map_or(0, |store| store.remote_from_bytes);
+    let disks = OldDisks::ask(&steps.reports).await?;
+    let unlisted = disks.unlisted(&catalog.topics);
     let mut missing = catalog.topics;
     missing
         .retain(|topic| !TopicId::from_slice(&topic.topic_id).is_ok_and(|id| image.topics.contains_key(&id)));
     for topic in missing.iter_mut().filter(|topic| becomes_remote(topic, remote_from_bytes)) {
         topic.config = as_remote(topic);
     }
-    let mut topics = stream::iter(missing).map(|topic| with_logs(steps, folder, topic)).buffered(AT_ONCE);
+    let is_copied = catalog.interval_ms > 0;
+    let all = missing
+        .into_iter()
+        .map(|topic| (topic, is_copied))
+        .chain(unlisted.into_iter().map(|topic| (topic, false)));
+    let mut topics = stream::iter(all)
+        .map(|(topic, is_copied)| with_logs(steps, folder, &disks, topic, is_copied))
+        .buffered(AT_ONCE);
     // One after the other, so that each placement sees the ones before it.
     while let Some(topic) = topics.try_next().await? {
         steps.send(Step::Topic(topic)).await?;
@@ -105,28 +115,36 @@ fn as_remote(topic: &v1::TopicInfo) -> Option<v1::TopicConfig> {
 }
 
 /// Also finds the partitions that were added after the catalog. Their objects would meet those of a partition that is added again.
+/// `is_copied` is true if the catalog says that the back-up has a copy of the topic.
 async fn with_logs(
     steps: &Steps,
     folder: ClusterId,
+    disks: &OldDisks,
     mut topic: v1::TopicInfo,
+    is_copied: bool,
 ) -> Result<v1::TopicInfo, ErrorDetail> {
     let backups = &steps.tier.backups;
     let topic_id = TopicId::from_slice(&topic.topic_id)
         .map_err(|error| ErrorDetail::not_written(Reason::InvalidArgument, error.to_string()))?;
     let mut config = topic.config.unwrap_or_default();
     let in_store = steps.read(|| backups.partitions(folder, topic_id)).await?;
+    let found = disks.partitions(&topic).last().map_or(0, |last| last.saturating_add(1)).max(in_store);
     topic
         .partitions
-        .extend((config.partitions..in_store).map(|index| v1::PartitionInfo { index, ..Default::default() }));
-    config.partitions = config.partitions.max(in_store);
-    let recovered = stream::iter(topic.partitions).map(|known| async move {
+        .extend((config.partitions..found).map(|index| v1::PartitionInfo { index, ..Default::default() }));
+    config.partitions = config.partitions.max(found);
+    let recovered = stream::iter(std::mem::take(&mut topic.partitions)).map(|known| async move {
         let partition = PartitionId { topic_id, index: known.index };
         let log = steps.read(|| backups.log(folder, partition, &known)).await?;
         Ok::<_, ErrorDetail>(v1::PartitionInfo { remote: Some(Box::new(log)), ..Default::default() })
     });
-    Ok(v1::TopicInfo {
-        config: Some(config),
-        partitions: recovered.buffered(AT_ONCE).try_collect().await?,
-        ..topic
-    })
+    topic.partitions = recovered.buffered(AT_ONCE).try_collect().await?;
+    topic.config = Some(config);
+    // The topic got remote storage after the catalog, so the disks may have evicted these records.
+    if !is_copied
+        && topic.partitions.iter().filter_map(|info| info.remote.as_ref()).any(|log| !log.is_empty())
+    {
+        topic.config = as_remote(&topic).or(topic.config);
+    }
+    Ok(topic)
 }

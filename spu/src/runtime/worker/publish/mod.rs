@@ -279,6 +279,8 @@ fn reports(logs: &LocalLogs, freeable: &BTreeMap<PartitionId, u64>) -> Vec<v1::R
             high_watermark: log.high_watermark.min(log_end).get(),
             cache_lost: doubts::is_uncertain(logs, partition),
             is_damaged: false,
+            known_epoch: log.last_epoch.map_or(0, |epoch| epoch.0),
+            area_bytes: logs.volume.offsets_room(partition).map_or(0, |room| room.size.bytes),
             lost_end: logs.doubts.of(partition).has_lost_end(),
             volume_id: volume_id.clone(),
             bytes: log.bytes + log.preallocated_bytes,
