@@ -86,6 +86,8 @@ pub(crate) async fn commit(
         instance_id: request.group_instance_id.map(|instance| instance.to_string()),
         generation: request.generation_id_or_member_epoch,
     };
+    let before =
+        if member.id.is_empty() { broker.groups.before_reset(&request.group_id).await } else { Vec::new() };
     let committed = if offsets.is_empty() && cleared.is_empty() {
         Ok(())
     } else {
@@ -96,7 +98,7 @@ pub(crate) async fn commit(
     };
     if committed.is_ok() && member.id.is_empty() && offsets.len() + cleared.len() > 0 {
         let (actor, now) = (crate::actor::current(), broker.host.clock.now());
-        broker.node.actions().note_reset(&actor, &request.group_id, &offsets, now);
+        broker.node.actions().note_reset(&actor, &request.group_id, &before, &offsets, now);
     }
     committed_response(
         topics,

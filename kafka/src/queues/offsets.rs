@@ -157,15 +157,12 @@ pub(crate) async fn alter(
     }
     let answer = AlterShareGroupOffsetsResponse::default();
     if !offsets.is_empty() {
+        let before = broker.groups.before_reset(&request.group_id).await;
         if let Err(error) = ShareGroup::new(&broker.groups, &request.group_id).reset(&offsets).await {
             return answer.with_error_code(codes::group_error(&error));
         }
-        broker.node.actions().note_reset(
-            &actor::current(),
-            &request.group_id,
-            &offsets,
-            broker.host.clock.now(),
-        );
+        let (actor, now) = (actor::current(), broker.host.clock.now());
+        broker.node.actions().note_reset(&actor, &request.group_id, &before, &offsets, now);
     }
     answer.with_responses(topics)
 }

@@ -319,6 +319,12 @@ impl Groups {
         Ok((led, kept.remove(group)))
     }
 
+    /// The offsets of a group, for the event of a reset. Empty if they can't be read now, which must not stop the reset.
+    pub async fn before_reset(&self, group: &str) -> Vec<v1::CommittedOffset> {
+        let kept = self.kept(group).await.ok().and_then(|(_, kept)| kept).unwrap_or_default();
+        of_partitions(&kept).map(on_wire).collect()
+    }
+
     /// Returns committed offsets, of all partitions if none is named.
     ///
     /// # Errors

@@ -200,15 +200,13 @@ impl Group for GroupService {
         let request = request.into_inner();
         named(&permit, Operation::Group, &request.group)?;
         may_commit(&self.node, &permit, &request.offsets)?;
-        let reset = (request.member_id.is_empty() && request.copied_at_version == 0).then(|| request.clone());
-        self.groups.commit(request).await?;
-        if let Some(reset) = reset {
-            self.node.actions().note_reset(
-                &permit.actor(),
-                &reset.group,
-                &reset.offsets,
-                self.host.clock.now(),
-            );
+        if request.member_id.is_empty() && request.copied_at_version == 0 {
+            let before = self.groups.before_reset(&request.group).await;
+            self.groups.commit(request.clone()).await?;
+            let (actor, now) = (permit.actor(), self.host.clock.now());
+            self.node.actions().note_reset(&actor, &request.group, &before, &request.offsets, now);
+        } else {
+            self.groups.commit(request).await?;
         }
         Ok(Response::new(v1::CommitOffsetsResponse {}))
     }

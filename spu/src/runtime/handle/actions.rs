@@ -44,15 +44,27 @@ impl Actions {
         self.added.notify_one();
     }
 
-    /// Notes a commit of a client that is no member of the group.
-    pub fn note_reset(&self, actor: &Actor, group: &str, offsets: &[CommittedOffset], now: Duration) {
+    /// Notes a commit of a client that is no member of the group. `before` has the offsets that the group had.
+    pub fn note_reset(
+        &self,
+        actor: &Actor,
+        group: &str,
+        before: &[CommittedOffset],
+        offsets: &[CommittedOffset],
+        now: Duration,
+    ) {
+        let before: BTreeMap<_, _> =
+            before.iter().map(|it| ((&it.topic_id, it.partition), it.offset)).collect();
         // A reader may see only some of the topics, so each gets an event of its own.
         let mut by_topic: BTreeMap<&[u8], Vec<&CommittedOffset>> = BTreeMap::new();
         for offset in offsets {
             by_topic.entry(&offset.topic_id).or_default().push(offset);
         }
         for of_topic in by_topic.values() {
-            let each = of_topic.iter().map(|it| format!("partition {} at {}", it.partition, it.offset));
+            let each = of_topic.iter().map(|it| {
+                let was = before.get(&(&it.topic_id, it.partition)).map(|old| format!(" (was {old})"));
+                format!("partition {} at {}{}", it.partition, it.offset, was.unwrap_or_default())
+            });
             let event = Action::OffsetsReset.in_group(group, each.collect::<Vec<_>>().join(", "));
             self.note_routine(actor, ClusterEvent { topic_id: of_topic[0].topic_id.clone(), ..event }, now);
         }
@@ -105,9 +117,9 @@ mod tests {
         let (actions, minute) = (Actions::default(), Duration::from_secs(60));
         let [job, ann] = ["job", "ann"].map(|user| Actor { user: user.to_owned(), ..Actor::default() });
         let offsets = [CommittedOffset::default()];
-        (0..1000).for_each(|step| actions.note_reset(&job, "g", &offsets, step * minute));
-        actions.note_reset(&ann, "g", &offsets, 1000 * minute);
-        actions.note_reset(&job, "g", &offsets, 1100 * minute);
+        (0..1000).for_each(|step| actions.note_reset(&job, "g", &[], &offsets, step * minute));
+        actions.note_reset(&ann, "g", &[], &offsets, 1000 * minute);
+        actions.note_reset(&job, "g", &[], &offsets, 1100 * minute);
         let users: Vec<String> = actions.take().await.into_iter().map(|event| event.user).collect();
         assert_eq!(users, ["job", "job", "job", "job", "job", "ann", "job"]);
 
