@@ -19,7 +19,7 @@ use crate::{PlanError, settings, stops};
 /// A change that is checked and not made yet.
 pub struct Alteration {
     request: AlterTopicRequest,
-    before: TopicConfig,
+    pub before: TopicConfig,
     loss: Option<Loss>,
     is_mirrored: bool,
     /// The change of the groups that the topic names, if any.

@@ -1,7 +1,6 @@
 //! Cordons, drains and brings back storage nodes.
 
 use plimsoll_client::{Client, MetadataImage, PartitionInfo, SpuDuty, SpuId, SpuInfo, SpuState};
-use plimsoll_proto::v1::Shortfall;
 
 use crate::{ChangeSummary, PlanError, words};
 
@@ -28,8 +27,10 @@ pub async fn set(
         SpuDuty::Draining => ("drain", "draining"),
         SpuDuty::Offline => ("take offline", "took offline"),
     };
-    let preview =
-        if duty == SpuDuty::Draining && dry_run { preview_drain(client, id).await } else { String::new() };
+    let preview = match duty == SpuDuty::Draining && dry_run {
+        true => crate::moves::course_of_drain(client.admin().moves().plan_drain(id).await?),
+        false => String::new(),
+    };
     let of = |verb: &str| format!("{verb} storage node {id}, which was {}{preview}", words::duty(before));
     let back = match before {
         _ if before == duty => None,
@@ -40,21 +41,6 @@ pub async fn set(
     };
     let undo = back.map(|verb| format!("plimsoll spu {verb} {id}").into()).into_iter().collect();
     Ok(ChangeSummary { would: of(would), done: of(done), deletes: None, undo })
-}
-
-/// Such as " (3 moves copy 1GiB in about 20s); the drain finds no place for 1 replica; another node is missing". Empty if
-/// the controllers are too old to say.
-async fn preview_drain(client: &Client, id: SpuId) -> String {
-    let plan = client.admin().moves().plan_drain(id).await.unwrap_or_default();
-    let summary = plan.summary.unwrap_or_default();
-    let work = crate::moves::work_of_drain(&summary).map(|work| format!(" ({work})"));
-    let lacks = |shortfall: &&Shortfall| shortfall.missing_bytes > 0 || shortfall.replicas_without_node > 0;
-    let lacking = summary
-        .shortfalls
-        .iter()
-        .find(lacks)
-        .map(|shortfall| format!("; {}", crate::moves::shortfall(shortfall)));
-    work.into_iter().chain(lacking).collect()
 }
 
 /// Tells how much room a drain of this node lacks. `None` if it lacks none, or if the controllers are too old to say.

@@ -1,5 +1,7 @@
 //! The plan of moves in words, and its pause.
 
+use std::collections::BTreeSet;
+
 use plimsoll_client::{
     Client, ListMovesResponse, MetadataImage, MoveCause, MoveStatus, MoveSummary, ReplicaAssignment, SpuId,
 };
@@ -135,15 +137,28 @@ pub fn cause(cause: MoveCause) -> &'static str {
     }
 }
 
-/// Tells the moves, the bytes and the time of a drain. `None` if it moves nothing.
-pub fn work_of_drain(summary: &MoveSummary) -> Option<String> {
-    let moves = match summary.planned {
-        0 => return None,
-        1 => "1 move copies".to_owned(),
-        planned => format!("{planned} moves copy"),
+/// The lines of a dry run that tell what the planner would do in a drain, and which replicas would stay.
+pub(crate) fn course_of_drain(plan: ListMovesResponse) -> String {
+    let summary = plan.summary.unwrap_or_default();
+    let bytes = ByteSize(summary.left_bytes);
+    let work = match summary.planned {
+        0 => "no replica moves".to_owned(),
+        1 => format!("1 move copies {bytes}"),
+        planned => format!("{planned} moves copy {bytes}"),
     };
-    let time = (summary.left_ms > 0).then(|| format!(" in about {}", words::span(summary.left_ms.max(1000))));
-    Some(format!("{moves} {}{}", ByteSize(summary.left_bytes), time.unwrap_or_default()))
+    let time = match (summary.is_paused, summary.left_ms) {
+        (true, _) => "; moves are paused, so none begins before `plimsoll partition resume-moves`".to_owned(),
+        (false, 0) => String::new(),
+        (false, ms) => format!(" in about {}", words::span(ms.max(1000))),
+    };
+    let obstacles: BTreeSet<String> = plan.withheld.into_iter().map(|it| it.obstacle).collect();
+    let staying = match summary.withheld {
+        0 => String::new(),
+        count => format!("\n  {count} of its replicas stay: {}", Vec::from_iter(obstacles).join("; ")),
+    };
+    let lacking = summary.shortfalls.iter().filter(|it| it.missing_bytes > 0);
+    let lacking: String = lacking.map(|it| format!("\n  {}", shortfall(it))).collect();
+    format!("\n  {work}{time}{staying}{lacking}")
 }
 
 /// Pauses or resumes the moves that the controllers begin by themselves.
@@ -174,8 +189,16 @@ mod tests {
     #[test]
     fn a_drain_tells_its_work_and_whether_it_lacks_room_or_a_node() {
         let summary = MoveSummary { planned: 3, left_bytes: 1 << 30, left_ms: 20_000, ..Default::default() };
-        let work = work_of_drain(&summary).unwrap();
-        assert!(work.starts_with("3 moves copy 1GiB in about 20"), "{work}");
+        let course = |summary, withheld| {
+            course_of_drain(ListMovesResponse { summary: Some(summary), withheld, ..Default::default() })
+        };
+        let work = course(summary.clone(), Vec::new());
+        assert!(work.starts_with("\n  3 moves copy 1GiB in about 20"), "{work}");
+        let paused = course(MoveSummary { is_paused: true, ..summary }, Vec::new());
+        assert!(paused.contains("moves are paused") && !paused.contains("in about"), "{paused}");
+        let withheld = vec![MoveStatus { obstacle: "no leader".to_owned(), ..Default::default() }; 2];
+        let stuck = course(MoveSummary { withheld: 2, ..Default::default() }, withheld);
+        assert_eq!(stuck, "\n  no replica moves\n  2 of its replicas stay: no leader");
         for (missing_bytes, replicas_without_node, end) in [
             (1024, 0, "; 1KiB of room are missing"),
             (0, 2, "; another node is missing"),

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use chrono::{FixedOffset, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use chrono::{FixedOffset, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone, Utc};
 use plimsoll_client::Offset;
 use plimsoll_host::config::Span;
 use plimsoll_proto::numbers::saturate;
+
+use crate::events::utc;
 
 /// Place at which reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,20 @@ pub const PLACES: &str = "earliest, latest, an offset, an age such as 1h, a time
      2026-12-17T23:00:00Z (local without a zone), or @MILLISECONDS since 1970";
 
 impl Place {
+    /// Parses a place for a page that shows times in UTC. A time without a zone is in UTC, too.
+    pub fn in_utc(text: &str) -> Result<Self, String> {
+        parse(text, &Utc).map_err(|why| why.replace("(local without a zone)", "(UTC without a zone)"))
+    }
+
+    /// A line of a dry run with the time that this place means. Empty if it is not a time.
+    pub(crate) fn understood(self, now_ms: u64) -> String {
+        let Some(ms) = self.time_ms(now_ms).map(|ms| u64::try_from(ms).unwrap_or(0)) else {
+            return String::new();
+        };
+        let future = if ms > now_ms { ", which is in the future" } else { "" };
+        format!("\n  the time is {}{future}", utc(ms))
+    }
+
     /// The time of this place in milliseconds since 1970; `None` if it is not a time.
     pub fn time_ms(self, now_ms: u64) -> Option<i64> {
         match self {
@@ -40,24 +56,29 @@ impl Place {
 impl std::str::FromStr for Place {
     type Err = String;
 
+    /// A time without a zone is local.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("expected {PLACES}");
-        match text {
-            "earliest" | "beginning" | "oldest" | "start" | "first" => return Ok(Self::Earliest),
-            "latest" | "end" | "newest" | "last" | "now" => return Ok(Self::Latest),
-            _ => {}
-        }
-        if let Some(ms) = text.strip_prefix('@') {
-            return ms.parse().map(Self::At).map_err(|_| wrong());
-        }
-        if let Ok(offset) = text.parse() {
-            return Offset::new(offset).map(Self::Offset).map_err(|error| error.to_string());
-        }
-        if let Some((date, rest)) = date(text) {
-            return time(date, rest).map(Self::At);
-        }
-        text.parse::<Span>().map(|ago| Self::Ago(ago.0)).map_err(|_| wrong())
+        parse(text, &Local)
     }
+}
+
+fn parse(text: &str, usual_zone: &impl TimeZone) -> Result<Place, String> {
+    let wrong = || format!("expected {PLACES}");
+    match text {
+        "earliest" | "beginning" | "oldest" | "start" | "first" => return Ok(Place::Earliest),
+        "latest" | "end" | "newest" | "last" | "now" => return Ok(Place::Latest),
+        _ => {}
+    }
+    if let Some(ms) = text.strip_prefix('@') {
+        return ms.parse().map(Place::At).map_err(|_| wrong());
+    }
+    if let Ok(offset) = text.parse() {
+        return Offset::new(offset).map(Place::Offset).map_err(|error| error.to_string());
+    }
+    if let Some((date, rest)) = date(text) {
+        return time(date, rest, usual_zone).map(Place::At);
+    }
+    text.parse::<Span>().map(|ago| Place::Ago(ago.0)).map_err(|_| wrong())
 }
 
 /// Splits off the date at the beginning.
@@ -68,7 +89,7 @@ fn date(text: &str) -> Option<(NaiveDate, &str)> {
 
 /// Parses a time of day, with or without a time zone (RFC 3339, and the shorter forms of ISO 8601). Returns
 /// milliseconds since 1970.
-fn time(date: NaiveDate, rest: &str) -> Result<i64, String> {
+fn time(date: NaiveDate, rest: &str, usual_zone: &impl TimeZone) -> Result<i64, String> {
     let wrong = || {
         format!("'{date}{rest}' is not a valid time; write it like {date}T23:00:00Z, {date}T23:00 or {date}")
     };
@@ -79,8 +100,8 @@ fn time(date: NaiveDate, rest: &str) -> Result<i64, String> {
     let (clock, zone) = parsed.ok_or_else(wrong)?;
     let time = date.and_time(clock);
     match zone {
-        "" => local(time, &Local),
-        "Z" | "z" => Ok(time.and_utc().timestamp_millis()),
+        "" => local(time, usual_zone),
+        "Z" | "z" | " UTC" => Ok(time.and_utc().timestamp_millis()),
         zone => local(time, &zone.parse::<FixedOffset>().map_err(|_| wrong())?),
     }
 }
@@ -137,6 +158,18 @@ mod tests {
         }
         assert_eq!(Place::Ago(Duration::from_secs(2)).time_ms(3_000), Some(1_000));
         assert_eq!(Place::Latest.time_ms(3_000), None);
+    }
+
+    #[test]
+    fn a_page_means_utc_and_a_dry_run_repeats_the_time() {
+        for text in ["2026-12-17 23:00", "2026-12-17 23:00:00 UTC", "2026-12-18T00:00+01:00"] {
+            assert_eq!(Place::in_utc(text), Ok(Place::At(1_797_548_400_000)), "{text}");
+        }
+        assert!(Place::in_utc("soon").expect_err("no place").contains("(UTC without a zone)"));
+        let hour_ago = Place::Ago(Duration::from_secs(3600)).understood(7_200_000);
+        assert_eq!(hour_ago, "\n  the time is 1970-01-01T01:00:00.000Z");
+        assert!(Place::At(2).understood(1).ends_with("in the future"));
+        assert_eq!(Place::Latest.understood(1), "");
     }
 
     #[test]

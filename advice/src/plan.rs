@@ -5,7 +5,7 @@ use plimsoll_client::{AdminError, GroupError};
 use crate::typed::Typed;
 
 /// A change in words.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ChangeSummary {
     /// For a dry run, such as "drain storage node 2".
     pub would: String,
@@ -30,6 +30,9 @@ pub enum PlanError {
     /// The servers would refuse the change, so they were not asked.
     #[error("{0}")]
     Refused(String),
+    /// A leader did not answer in time. Nothing was changed.
+    #[error("{0}")]
+    Unanswered(String),
     /// Only a part of the change was made. Repeating it is safe.
     #[error("{0}")]
     Partly(String),

@@ -1,8 +1,9 @@
 //! Sets the offsets at which a group without members continues.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use plimsoll_client::{Client, Offset, PartitionId, Reason, TopicId};
+use plimsoll_client::{Client, ListOffsetsResponse, Offset, PartitionId, Reason, TopicId};
 use plimsoll_host::Host;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::queue::{Mark, OffsetMetadata as _};
@@ -39,12 +40,38 @@ pub struct ResetTo {
     to: u64,
 }
 
-pub async fn reset(
+/// The new offsets of a group, and those from which they were worked out.
+pub struct PlannedReset {
+    pub told: ChangeSummary,
+    pub changes: Vec<ResetTo>,
+    group: String,
+    before: BTreeMap<PartitionId, Offset>,
+    offsets: BTreeMap<PartitionId, Offset>,
+}
+
+impl PlannedReset {
+    /// Refuses if the group has committed since the plan, because the plan and its undo would then be wrong.
+    pub async fn make(&self, client: &Client) -> Result<(), PlanError> {
+        let group = client.group(self.group.clone());
+        let now = group.committed().await?;
+        if self.offsets.keys().any(|partition| now.get(partition) != self.before.get(partition)) {
+            let why = format!(
+                "the offsets of group {} have changed since the dry run; nothing was reset",
+                self.group
+            );
+            return Err(PlanError::Refused(why));
+        }
+        Ok(group.reset(self.offsets.clone()).await?)
+    }
+}
+
+/// Changes nothing. Waits for a leader no longer than `wait_max`.
+pub async fn plan(
     client: &Client,
     host: &Host,
     args: &Wanted,
-    dry_run: bool,
-) -> Result<(ChangeSummary, Vec<ResetTo>), PlanError> {
+    wait_max: Duration,
+) -> Result<PlannedReset, PlanError> {
     let group = client.group(args.group.clone());
     // Refuse at once while the group is in use, even with `--dry-run`.
     let stored = match group.describe().await {
@@ -61,6 +88,8 @@ pub async fn reset(
     let committed = group.committed().await?;
     let mut offsets = BTreeMap::new();
     let mut changes = Vec::new();
+    let now_ms = host.clock.wall_ms();
+    let mut at_end = 0;
     for partition in partitions(client, args, &committed)? {
         let place = match (args.to, committed.get(&partition)) {
             (NewOffset::At(place), _) => place,
@@ -69,10 +98,21 @@ pub async fn reset(
             }
             (NewOffset::Shifted(_), None) => continue,
         };
-        let to = target(client, partition, place, host.clock.wall_ms()).await?;
+        let topic = name_of(client, partition.topic_id);
+        let Ok(Ok(ends)) =
+            host.clock.timeout(wait_max, client.partition_ends(partition, place.time_ms(now_ms))).await
+        else {
+            let why = format!(
+                "the leader of {topic}/{} does not answer; nothing was reset\n`plimsoll cluster health` tells why",
+                partition.index
+            );
+            return Err(PlanError::Unanswered(why));
+        };
+        let to = target(&ends, place)?;
+        at_end += usize::from(place.time_ms(now_ms).is_some() && ends.offset_at_timestamp.is_none());
         offsets.insert(partition, to);
         changes.push(ResetTo {
-            topic: name_of(client, partition.topic_id),
+            topic,
             partition: partition.index,
             from: committed.get(&partition).map(|offset| offset.get()),
             to: to.get(),
@@ -85,6 +125,14 @@ pub async fn reset(
         )));
     }
     let mut what = text(&args.group, &changes, is_new);
+    if let NewOffset::At(place) = args.to {
+        what += &place.understood(now_ms);
+    }
+    if at_end > 0 {
+        what += &format!(
+            "\n  {at_end} partitions have no record of that time or later, so the group continues at their end"
+        );
+    }
     let repeated: u64 = stored.iter().flatten().filter_map(|stored| done_behind(stored, &offsets)).sum();
     if repeated > 0 {
         what +=
@@ -92,13 +140,11 @@ pub async fn reset(
     }
     let after = committed.iter().chain(&offsets).map(|(partition, offset)| (*partition, *offset)).collect();
     what += &Box::pin(stops::after_offsets(client, host, &args.group, &committed, after)).await;
-    if !dry_run {
-        group.reset(offsets).await?;
-    }
     let undo =
         if is_new { vec![Typed::new("group delete", &[&args.group])] } else { undo(&args.group, &changes) };
     let would = format!("reset {what}");
-    Ok((ChangeSummary { done: would.clone(), would, deletes: None, undo }, changes))
+    let told = ChangeSummary { done: would.clone(), would, deletes: None, undo };
+    Ok(PlannedReset { told, changes, group: args.group.clone(), before: committed, offsets })
 }
 
 /// The jobs of a queue that are done, and lie behind both its old and its new start.
@@ -172,13 +218,7 @@ fn partitions(
 }
 
 /// The new offset of a partition, limited to offsets that exist.
-async fn target(
-    client: &Client,
-    partition: PartitionId,
-    to: Place,
-    now_ms: u64,
-) -> Result<Offset, PlanError> {
-    let ends = client.partition_ends(partition, to.time_ms(now_ms)).await?;
+fn target(ends: &ListOffsetsResponse, to: Place) -> Result<Offset, PlanError> {
     let offset = match to {
         Place::Earliest => ends.log_start,
         Place::Latest => ends.high_watermark,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use plimsoll_client::{Client, PartitionTrim, TrimTo};
@@ -32,6 +33,13 @@ pub struct TopicTrim {
     pub records: Records,
 }
 
+/// The offsets before which a trim deletes. Records that arrive later stay.
+pub struct PlannedTrim {
+    pub told: ChangeSummary,
+    pub trimmed: Trimmed,
+    partitions: Vec<PartitionTrim>,
+}
+
 /// A trim that was made, or would be.
 #[derive(Serialize)]
 pub struct Trimmed {
@@ -51,14 +59,17 @@ struct TrimmedPartition {
 }
 
 impl TopicTrim {
-    pub async fn run(
+    /// Changes nothing. Waits for a leader no longer than `wait_max`.
+    pub async fn plan(
         &self,
         client: &Client,
         host: &Host,
-        dry_run: bool,
-    ) -> Result<(ChangeSummary, Trimmed), PlanError> {
-        let to = self.target(host.clock.wall_ms());
-        let plan = client.admin().plan_trim(&self.topic, &self.partitions, to).await?;
+        wait_max: Duration,
+    ) -> Result<PlannedTrim, PlanError> {
+        let now_ms = host.clock.wall_ms();
+        let to = self.target(now_ms);
+        let plan =
+            client.admin().timeout_at_most(wait_max).plan_trim(&self.topic, &self.partitions, to).await?;
         if matches!(to, TrimTo::Offset(_)) && self.partitions.is_empty() && plan.len() > 1 {
             let why = format!(
                 "topic {} has {} partitions, each with its own offsets; name a partition",
@@ -71,10 +82,11 @@ impl TopicTrim {
         if to != TrimTo::Read {
             trimmed.find_readers(client, host, &plan).await;
         }
-        if !dry_run {
-            self.delete(client, &plan).await?;
-        }
-        Ok((trimmed.summary(to), trimmed))
+        let time = match self.records {
+            Records::Before(place) => place.understood(now_ms),
+            Records::Read => String::new(),
+        };
+        Ok(PlannedTrim { told: trimmed.summary(to, &time), trimmed, partitions: plan })
     }
 
     fn target(&self, now_ms: u64) -> TrimTo {
@@ -87,12 +99,14 @@ impl TopicTrim {
             }
         }
     }
+}
 
+impl PlannedTrim {
     /// Goes on with the other partitions after an error, because their disks may need the room.
-    async fn delete(&self, client: &Client, plan: &[PartitionTrim]) -> Result<(), PlanError> {
+    pub async fn make(&self, client: &Client) -> Result<(), PlanError> {
         let admin = client.admin();
         // An earlier attempt may have deleted the records on the leader alone.
-        let wanted = plan.iter().filter(|trim| trim.before.get() > 0);
+        let wanted = self.partitions.iter().filter(|trim| trim.before.get() > 0);
         let deletions: Vec<_> =
             wanted.map(|trim| admin.delete_records(trim.partition, trim.before)).collect();
         let results: Vec<_> = stream::iter(deletions).buffered(AT_ONCE).collect().await;
@@ -103,7 +117,7 @@ impl TopicTrim {
             Some(error) if done == 0 => Err(error.into()),
             Some(error) => Err(PlanError::Partly(format!(
                 "trimmed only {done} of {all} partitions of topic {}: {error}",
-                self.topic
+                self.trimmed.topic
             ))),
         }
     }
@@ -156,7 +170,7 @@ impl Trimmed {
         self.loss.unread_by_group = named;
     }
 
-    fn summary(&self, to: TrimTo) -> ChangeSummary {
+    fn summary(&self, to: TrimTo, time: &str) -> ChangeSummary {
         let Loss { lost, of_records, of_bytes, .. } = self.loss;
         let changed = self.partitions.iter().filter(|it| it.log_start_after > it.log_start).count();
         let what = match (changed, to) {
@@ -177,8 +191,8 @@ impl Trimmed {
             self.loss.groups_in_words()
         );
         ChangeSummary {
-            would: format!("trim {what}"),
-            done: format!("trimmed {what}"),
+            would: format!("trim {what}{time}"),
+            done: format!("trimmed {what}{time}"),
             deletes: (changed > 0).then_some(deletes),
             undo: Vec::new(),
         }

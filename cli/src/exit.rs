@@ -193,6 +193,7 @@ impl From<PlanError> for Failure {
             PlanError::Admin(error) => error.into(),
             PlanError::Group(error) => error.into(),
             PlanError::NotFound(why) => Self::new(Code::NotFound, why),
+            PlanError::Unanswered(why) => Self::new(Code::TimedOut, why),
             PlanError::Refused(why) | PlanError::Partly(why) => Self::new(Code::Failed, why),
         }
     }

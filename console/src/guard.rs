@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use plimsoll_host::net::web::foreign_name;
 
 use crate::Console;
+use crate::problem::Problem;
 
 /// Longest time from the head of a request to its answer. It also ends a client that sends its form slowly.
 const ANSWER_MAX: Duration = Duration::from_secs(90);
@@ -32,6 +33,7 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, request: Request,
     let mut response = match objection(request.method(), request.headers(), &console.settings.hosts) {
         Some(why) => (StatusCode::FORBIDDEN, why).into_response(),
         None => match console.host.clock.timeout(ANSWER_MAX, next.run(request)).await {
+            Ok(response) if is_rejection(&response) => Problem::rejected(response.status()).into_response(),
             Ok(response) => response,
             Err(_) => (StatusCode::GATEWAY_TIMEOUT, "No answer in time. A change may have been made.\n")
                 .into_response(),
@@ -41,6 +43,12 @@ pub(crate) async fn guard(State(console): State<Arc<Console>>, request: Request,
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
+}
+
+/// The console's own errors are pages. Those of axum are the plain texts of its parsers.
+fn is_rejection(response: &Response) -> bool {
+    let kind = response.headers().get(header::CONTENT_TYPE);
+    response.status().is_client_error() && !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"))
 }
 
 fn objection(method: &Method, headers: &HeaderMap, hosts: &[String]) -> Option<&'static str> {

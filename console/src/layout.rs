@@ -50,8 +50,7 @@ impl Page {
 
 #[derive(Default)]
 pub(crate) struct Frame<'a> {
-    /// The name, and the token for logging out.
-    pub(crate) user: Option<(&'a str, String)>,
+    pub(crate) user: Option<&'a str>,
     pub(crate) read_only: bool,
     /// True if the user may not describe the cluster.
     pub(crate) hides_cluster: bool,
@@ -104,9 +103,8 @@ fn header(frame: &Frame<'_>, current: Section) -> Markup {
             div.tools {
                 @if frame.read_only { span.tag { "read-only" } }
                 button.quiet id="pause" type="button" hidden { "Pause updates" }
-                @if let Some((user, token)) = &frame.user {
+                @if let Some(user) = frame.user {
                     form method="post" action="/logout" {
-                        input type="hidden" name="token" value=(token);
                         button.quiet { "Log out " (line(user)) }
                     }
                 }

@@ -15,6 +15,7 @@ mod figures;
 mod guard;
 mod layout;
 mod links;
+mod once;
 mod pages;
 mod parts;
 mod problem;
@@ -30,6 +31,7 @@ mod visit;
 
 use std::sync::Arc;
 
+use axum::extract::DefaultBodyLimit;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::{MethodRouter, get, post};
 use axum::{Router, middleware};
@@ -97,14 +99,20 @@ fn router(console: Arc<Console>) -> Router {
         .route("/records", get(records::list::show))
         .route("/record", get(records::one::show))
         .route("/download", get(records::one::download))
-        .route("/send", get(records::send::form).post(records::send::send))
+        .route(
+            "/send",
+            get(records::send::form)
+                .post(records::send::send)
+                .layer(DefaultBodyLimit::max(records::send::FORM_BYTES_MAX)),
+        )
         .route("/groups", get(groups::list))
         .route("/group", get(groups::one))
         .route("/cluster", get(cluster::show))
         .route("/transactions", get(transactions::show))
         .route("/events", get(pages::events::show))
         .route("/users", get(users::show))
-        .route("/change/{kind}", get(change::preview).post(change::make))
+        .route("/change/{kind}", get(change::preview).post(change::confirm))
+        .route("/done", get(change::done))
         .route("/login", get(login::form).post(login::log_in))
         .route("/sso", get(pages::sign_on::begin))
         .route("/sso/done", get(pages::sign_on::finish))

@@ -7,7 +7,7 @@ use plimsoll_advice::PlanError;
 use plimsoll_client::{
     AdminError, ConsumeError, GroupError, NodeError, ProduceError, Reason, TransactionError,
 };
-use plimsoll_proto::reasons::meaning;
+use plimsoll_proto::reasons::{Help, meaning};
 
 use crate::layout::{self, Frame, Page, Section};
 use crate::text::prose;
@@ -31,6 +31,17 @@ impl Problem {
         Self { status: StatusCode::NOT_FOUND, text: text.into() }
     }
 
+    /// Stands for the answer with which the router or a parser has rejected a request.
+    pub(crate) fn rejected(status: StatusCode) -> Self {
+        let text = match status {
+            StatusCode::PAYLOAD_TOO_LARGE => {
+                "This form is too large for the console. Send large records with `plimsoll produce`."
+            }
+            _ => "This address or form is not valid. Go back, and follow a link of the console.",
+        };
+        Self { status, text: text.to_owned() }
+    }
+
     /// A problem that may pass.
     pub(crate) fn unavailable(text: impl Into<String>) -> Self {
         Self { status: StatusCode::SERVICE_UNAVAILABLE, text: text.into() }
@@ -41,6 +52,10 @@ impl Problem {
         Self::not_found("This topic does not exist, or you may not see it.")
     }
 
+    pub(crate) fn out_of_date() -> Self {
+        Self::forbidden("This form is out of date, so the console did not act on it. Go back and reload it.")
+    }
+
     fn of(error: &dyn std::fmt::Display, reason: Option<Reason>) -> Self {
         let remedy = reason.map_or("", |reason| meaning(reason).remedy);
         let text = format!("{error}\n{remedy}");
@@ -49,7 +64,7 @@ impl Problem {
             Some(Reason::UnknownTopic | Reason::UnknownPartition | Reason::UnknownGroup) => {
                 Self::not_found(text)
             }
-            Some(Reason::InvalidArgument | Reason::InvalidTopic | Reason::GroupActive) => Self::wrong(text),
+            Some(reason) if meaning(reason).help == Help::Correction => Self::wrong(text),
             _ => Self::unavailable(text),
         }
     }
@@ -68,8 +83,8 @@ impl Problem {
         let title = match self.status {
             StatusCode::FORBIDDEN => "Not allowed",
             StatusCode::NOT_FOUND => "Not found",
-            StatusCode::BAD_REQUEST => "Not possible",
-            _ => "No answer from the cluster",
+            StatusCode::SERVICE_UNAVAILABLE => "Not possible now",
+            _ => "Not possible",
         };
         let body = html! { h1 { (title) } (self.notice()) };
         Page { status: self.status, ..Page::still(Section::None, title, body) }
@@ -110,6 +125,7 @@ impl From<PlanError> for Problem {
             PlanError::Admin(error) => error.into(),
             PlanError::Group(error) => error.into(),
             PlanError::NotFound(why) => Self::not_found(why),
+            PlanError::Unanswered(why) => Self::unavailable(why),
             PlanError::Refused(why) | PlanError::Partly(why) => Self::wrong(why),
         }
     }

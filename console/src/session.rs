@@ -15,6 +15,7 @@ use plimsoll_proto::access::{Scope, keyed_hash, secret_bytes};
 use plimsoll_proto::v1::OwnPermissionsResponse;
 
 use crate::figures::Look;
+use crate::once::Once;
 use crate::pages::volume::Detail;
 use crate::problem::Problem;
 use crate::recent::Recent;
@@ -43,9 +44,7 @@ impl Signer {
 
     pub(crate) fn check(&self, purpose: &str, subject: &str, token: &str) -> Answer<()> {
         let fits = Secret::new(self.sign(purpose, subject)).matches(token.as_bytes());
-        let why =
-            "This form is out of date, or was not made by the console. Nothing was changed. Open it again.";
-        if fits { Ok(()) } else { Err(Problem::forbidden(why)) }
+        if fits { Ok(()) } else { Err(Problem::out_of_date()) }
     }
 }
 
@@ -55,6 +54,7 @@ pub(crate) struct Session {
     /// `None` on a console without login.
     pub(crate) user: Option<String>,
     pub(crate) signer: Signer,
+    pub(crate) once: Once,
     pub(crate) volumes: Recent<Detail>,
     pub(crate) live_views: Recent<Answer<Results>>,
     look: Recent<Look>,
@@ -78,6 +78,7 @@ impl Session {
             host: host.clone(),
             user,
             signer,
+            once: Once::new(host),
             volumes: Recent::new(host),
             live_views: Recent::new(host),
             look: Recent::new(host),
@@ -193,13 +194,13 @@ impl Session {
     }
 }
 
-/// Gives up a question to storage nodes early. The SDK would wait for a node that is down.
+/// Gives up a question early. The SDK would wait for a server that is down.
 pub(crate) async fn in_time<T, E: Into<Problem>>(
     host: Host,
     ask: impl Future<Output = Result<T, E>>,
 ) -> Answer<T> {
     match host.clock.timeout(ANSWER_MAX, Box::pin(ask)).await {
         Ok(answer) => answer.map_err(Into::into),
-        Err(_) => Err(Problem::unavailable("A storage node does not answer.")),
+        Err(_) => Err(Problem::unavailable("The cluster did not answer this question in time.")),
     }
 }

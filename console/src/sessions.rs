@@ -33,6 +33,12 @@ struct Kept {
     _renewal: Option<Task>,
 }
 
+impl Kept {
+    fn lasts(&self, now: Duration) -> bool {
+        now < self.used + IDLE_MAX && now < self.began + AGE_MAX
+    }
+}
+
 pub(crate) struct Sessions {
     host: Host,
     cluster: ClientBuilder,
@@ -104,12 +110,12 @@ impl Sessions {
         self.kept().retain(|_, kept| !Arc::ptr_eq(&kept.session, session));
     }
 
-    /// Ends old sessions. Never returns.
+    /// Frees the sessions that have ended by time. Never returns.
     pub(crate) async fn expire(&self) {
         loop {
             self.host.clock.sleep(Duration::from_secs(60)).await;
             let now = self.host.clock.now();
-            self.kept().retain(|_, kept| now < kept.used + IDLE_MAX && now < kept.began + AGE_MAX);
+            self.kept().retain(|_, kept| kept.lasts(now));
         }
     }
 
@@ -129,8 +135,9 @@ impl Sessions {
 
     fn get(&self, id: &str) -> Option<Arc<Session>> {
         let mut all = self.kept();
-        let kept = all.get_mut(&self.signer.sign("session", id))?;
-        kept.used = self.host.clock.now();
+        let now = self.host.clock.now();
+        let kept = all.get_mut(&self.signer.sign("session", id)).filter(|kept| kept.lasts(now))?;
+        kept.used = now;
         Some(kept.session.clone())
     }
 

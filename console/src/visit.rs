@@ -47,9 +47,9 @@ impl FromRequestParts<Arc<Console>> for Visit {
 
 impl Visit {
     pub(crate) fn show(&self, page: Answer<Page>) -> Response {
-        let Session { client, host, user, signer, .. } = &*self.session;
+        let Session { client, host, user, .. } = &*self.session;
         let frame = Frame {
-            user: user.as_deref().map(|user| (user, signer.sign("log out", ""))),
+            user: user.as_deref(),
             read_only: self.console.settings.read_only,
             hides_cluster: !self.sees_cluster(),
             old: self.look.why_old(client, host.clock.now()),

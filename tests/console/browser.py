@@ -118,6 +118,9 @@ class Browser:
     def open(self, url: str) -> None:
         self.call("POST", "/url", {"url": url})
 
+    def reload(self) -> None:
+        self.call("POST", "/refresh", {})
+
     def run(self, script: str, *args: object) -> Any:  # noqa: ANN401
         return self.call("POST", "/execute/sync", {"script": script, "args": args})
 
@@ -144,6 +147,9 @@ class Browser:
 
     def fill(self, name: str, text: str) -> None:
         self.call("POST", f"{self.element('css selector', f'[name={name}]')}/value", {"text": text})
+
+    def clear(self, name: str) -> None:
+        self.call("POST", f"{self.element('css selector', f'[name={name}]')}/clear", {})
 
     def press(self, keys: str) -> None:
         actions = [{"type": kind, "value": key} for key in keys for kind in ("keyDown", "keyUp")]

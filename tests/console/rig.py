@@ -46,9 +46,10 @@ class Rig:
             self.run(f"acl add --user {ADMIN} --allow admin")
         self.start_console()
 
-    def start_console(self, *flags: str) -> None:
+    def start_console(self, *flags: str, variables: dict[str, str] | None = None) -> None:
         """It gets no certificate, so that each user must log in."""
         environment = self.cluster.environment | {"PLIMSOLL_LOG": "info,plimsoll_console=debug"}
+        environment |= variables or {}
         for name in ("PLIMSOLL_CERT", "PLIMSOLL_KEY"):
             environment.pop(name, None)
         self.console = self._spawn(["console", "--listen", "127.0.0.1:0", *flags], "console.log", environment)

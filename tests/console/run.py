@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import importlib
 import shutil
 import sys
 import tempfile
@@ -43,6 +44,9 @@ def main() -> int:
     )
     parser.add_argument("--shots", type=Path, help="folder for screenshots")
     args = parser.parse_args()
+    # Each of these modules adds its cases to the list.
+    for file in sorted(Path(__file__).parent.glob("*_cases.py")):
+        importlib.import_module(file.stem)
     named = [case for case in (*CASES, *LONG_CASES) if any(part in case.__name__ for part in args.cases)]
     chosen = named if args.cases else CASES
     results = [run(case, args.binary.resolve(), args.shots) for case in chosen]

@@ -135,7 +135,7 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
         let before = state();
         let token = browser.get(&path).has(200, &["nothing has changed yet"]).token();
         assert_eq!(state(), before, "{change}");
-        let done = browser.post(&path, &token);
+        let done = browser.submit(&path, &token);
         done.has(200, &["Done"]);
         let after = state();
         assert_ne!(after, before, "{change}");
@@ -146,7 +146,7 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
     }
     browser.get("/change/limit?topic=orders&retention=soon").has(400, &["not a length of time"]);
 
-    let make = |path: &str| browser.post(path, &browser.get(path).has(200, &[]).token());
+    let make = |path: &str| browser.submit(path, &browser.get(path).has(200, &[]).token());
     make("/change/delete-group?group=billing").has(200, &["plimsoll group delete billing"]);
     assert_eq!(cluster.ask(&["group", "describe", "billing"]).0, 4);
 
@@ -165,11 +165,12 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
     });
     let token = dry_run.has(200, &["plimsoll disk reclaim --spu 1", "There is none"]).token();
     assert_eq!(start(), 0);
-    browser.post(&reclaim, &token).has(200, &["Began to delete"]);
+    browser.submit(&reclaim, &token).has(200, &["Began to delete"]);
     eventually(|| (start() != 0).then_some(()).ok_or("nothing is deleted".to_owned()));
 
     let delete = "/change/delete?topic=orders";
     let token = browser.get(delete).has(200, &["120 records"]).token();
+    let unused = browser.get(delete).token();
     let other_page = format!("Host: {}\r\nOrigin: http://127.0.0.1:1", browser.address);
     browser.request(&format!("POST {delete}"), &other_page, &token).has(403, &[]);
     browser.post(delete, "").has(403, &[]);
@@ -182,11 +183,84 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
     {
         refused.has(403, &["This console is read-only"]);
     }
-    browser.post(delete, &token).has(200, &["plimsoll topic delete orders"]);
+    browser.submit(delete, &token).has(200, &["plimsoll topic delete orders"]);
     assert_eq!(cluster.ask(&["topic", "describe", "orders"]).0, 4);
     must(&cluster, "topic create orders");
     eventually(|| (browser.get(delete).status == 200).then_some(()).ok_or("no new topic".to_owned()));
-    browser.post(delete, &token).has(403, &["out of date"]);
+    browser.submit(delete, &token).has(200, &["120 records"]);
+    browser.submit(delete, &unused).has(403, &["out of date"]);
+    must(&cluster, "topic describe orders");
+}
+
+#[test]
+fn a_confirmation_makes_the_change_of_its_dry_run_once_or_not_at_all() {
+    let (cluster, browser) = with_orders("console-once", "127.0.0.1:0");
+    let unread = || cluster.json(&["group", "describe", "billing"])["lag"].as_u64().unwrap();
+    let shift = "/change/reset?group=billing&shift_by=10";
+    let [token, overtaken] = [(); 2].map(|()| browser.get(shift).token());
+    for _ in 0..2 {
+        browser.submit(shift, &token).has(200, &["orders/1: 0 -&gt; 10", "--to 0"]);
+        assert_eq!(unread(), 100);
+    }
+    browser.submit(shift, &overtaken).has(400, &["have changed since the dry run"]);
+    let edited = browser.submit(shift, &format!("{token}&group=billing&shift_by=1"));
+    edited.has(200, &["a new dry run", "orders/1: 10 -&gt; 11"]);
+    assert_eq!(unread(), 100);
+    eventually(|| {
+        let (_, events, _) = cluster.ask(&["events"]);
+        events.contains("partition 1 at 10 (was 0)").then_some(()).ok_or(events)
+    });
+
+    let trim = "/change/trim?topic=orders&before=all";
+    let token = browser.get(trim).token();
+    for round in 1..=2 {
+        assert_eq!(cluster.produce(&["orders"], "later\n".repeat(7).as_bytes()).0, 0);
+        browser.submit(trim, &token).has(200, &["120 of its 120 records"]);
+        assert_eq!(unread(), 7 * round);
+    }
+
+    let limit = "/change/limit?topic=orders&retention=2d";
+    let token = browser.get(limit).token();
+    must(&cluster, "topic alter orders --retention 3d");
+    browser.submit(limit, &token).has(403, &["out of date"]);
+
+    let form = format!("{}&topic=orders&serial=1&value=", browser.get("/send?topic=orders").token());
+    for (value, records) in [("one", 15), ("one", 15), ("two", 16)] {
+        browser.submit("/send", &format!("{form}{value}")).has(200, &["Sent to partition"]);
+        assert_eq!(unread(), records);
+    }
+    assert!(!browser.get("/send?topic=orders&partition=0&sent=4242").has(200, &[]).body.contains("Sent"));
+
+    for wrong in ["/volume?spu=x", "/record?offset=-1", "/change/x", "/change/drain?spu=x", "/done"] {
+        browser.get(wrong).has(400, &["<h1>Not possible", "is not valid"]);
+    }
+    browser.get("/done?id=1").has(404, &[]);
+    browser.get("/change/reset?group=billing&to=2999-01-01").has(200, &["in the future", "at their end"]);
+    must(&cluster, "topic alter orders --protection on");
+    eventually(|| (browser.get(trim).status == 400).then_some(()).ok_or("not protected".to_owned()));
+}
+
+#[test]
+fn a_reclaim_frees_no_more_than_its_dry_run_although_the_disk_has_filled_since() {
+    let (cluster, browser) = with_orders("console-reclaim", "127.0.0.1:0");
+    must(
+        &cluster,
+        "topic create clicks --on-pressure trim --min-retention 0s --segment-bytes 64KiB --batch-bytes-max 64KiB",
+    );
+    let write = || {
+        let lines = format!("{}\n", "x".repeat(999)).repeat(1000);
+        assert_eq!(cluster.produce(&["clicks", "--batch-bytes", "16KiB"], lines.as_bytes()).0, 0);
+    };
+    write();
+    let reclaim = format!("/change/reclaim?spu=1&volume={}&target_free=256MiB", volume_id(&cluster));
+    let records = |page: &Reply, before: &str| page.between(before, ' ').parse::<u64>().unwrap();
+    let dry_run = eventually(|| {
+        Some(browser.get(&reclaim)).filter(|it| records(it, "This would delete ") > 0).ok_or_else(String::new)
+    });
+    write();
+    let done = browser.submit(&reclaim, &dry_run.token());
+    let deleted = records(done.has(200, &[]), "Began to delete ");
+    assert!((1..=records(&dry_run, "This would delete ")).contains(&deleted), "{dry_run:?} {done:?}");
 }
 
 #[test]
@@ -261,7 +335,7 @@ fn people_log_in_as_themselves_and_see_only_what_they_may() {
     browser.until("/topic?name=shop-orders", "/change/delete");
     let token = browser.get(delete).has(200, &[]).token();
     as_admin(&[&["acl", "remove"], &rule[..]].concat());
-    browser.post(delete, &token).has(403, &["PERMISSION_DENIED"]);
-    browser.post("/logout", &browser.get("/topics").token()).has(303, &["Max-Age=0"]);
+    browser.submit(delete, &token).has(403, &["PERMISSION_DENIED"]);
+    browser.post("/logout", "token=of-an-earlier-session").has(303, &["Max-Age=0"]);
     browser.get("/topics").has(303, &["location: /login"]);
 }

@@ -71,7 +71,7 @@ impl Shop {
 
     fn confirm(&self, path: &str, words: &[&str]) {
         let token = self.browser.get(path).has(200, words).token();
-        self.browser.post(path, &token).has(200, &["Done"]);
+        self.browser.submit(path, &token).has(200, &["Done"]);
     }
 }
 

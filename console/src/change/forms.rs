@@ -83,6 +83,8 @@ pub(crate) struct Fields {
     pub(super) partition: String,
     pub(super) partitions: String,
     pub(super) replicas: String,
+    /// True if the user has confirmed a dry run with other fields than its own.
+    pub(super) edited: bool,
     /// Settings of a topic, by the [names of their fields](SettingField).
     #[serde(flatten)]
     settings: BTreeMap<String, String>,
@@ -97,6 +99,12 @@ pub(super) struct SettingField<'a> {
     pub(super) text: &'a str,
 }
 
+impl SettingField<'_> {
+    pub(super) fn label(&self) -> &'static str {
+        self.setting.label.unwrap_or(self.flag)
+    }
+}
+
 impl Fields {
     pub(super) fn settings(&self) -> impl Iterator<Item = SettingField<'_>> {
         settings::with_flags().map(|(flag, setting)| {
@@ -109,8 +117,8 @@ impl Fields {
 
 pub(super) struct ChangeForm {
     pub(super) title: String,
-    /// Empty if the change needs no input.
-    pub(super) inputs: Markup,
+    /// `None` if the change needs no input.
+    pub(super) inputs: Option<Markup>,
     /// The page of the thing that is changed.
     pub(super) back: String,
 }
@@ -147,7 +155,7 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
             let inputs = html! {
                 p.dim { "Write " code { "read" } " for the records that all groups have read, or " code { "all" } "." }
                 (hidden("topic", topic))
-                (field("Delete the records before", "before", &fields.before, "an age such as 7d, a time, an offset, read, or all"))
+                (field("Delete the records before", "before", &fields.before, "an age such as 7d, a time in UTC, or an offset"))
                 (field("Only in this partition", "partition", &fields.partition, "all"))
             };
             (format!("Trim topic {topic}"), Some(inputs), links::topic(topic))
@@ -166,7 +174,7 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
             let inputs = html! {
                 p.dim { "Stop the members of the group first." }
                 (hidden("group", &fields.group))
-                (field("Continue at", "to", &fields.to, "earliest, latest, an offset, or an age such as 1h"))
+                (field("Continue at", "to", &fields.to, "earliest, latest, an offset, an age, or a time in UTC"))
                 (field("Or shift by", "shift_by", &fields.shift_by, "a number of records; negative to go back"))
                 (field("Only in this topic", "topic", topic, "all that it has read"))
                 (field("Only in this partition", "partition", &fields.partition, "all"))
@@ -177,9 +185,6 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
         Kind::BringBack => (format!("Bring back node {spu}"), None, "/cluster".to_owned()),
         Kind::Pause | Kind::Resume => (kind.verb().to_owned(), None, "/cluster".to_owned()),
     };
-    let inputs = html! {
-        @if let Some(inputs) = inputs { form.card.stack id="inputs" { (inputs) p { button { "Show the dry run" } } } }
-    };
     Ok(ChangeForm { title, inputs, back })
 }
 
@@ -187,7 +192,7 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
 fn setting_inputs(fields: &Fields, config: Option<&TopicConfig>) -> Markup {
     let (limits, others): (Vec<_>, Vec<_>) = fields.settings().partition(|it| it.setting.label.is_some());
     html! {
-        p.dim { "Fill in only what should differ: a size such as 10GiB, a time such as 7d, or forever." }
+        p.dim { "Fill in only what should differ: a size such as 10GiB, a time such as 7d, or forever for no limit. " "The age of a record counts from its append, whatever time it carries." }
         @for limit in &limits { (input(limit, config)) }
         details id="others" open[others.iter().any(|it| !it.text.is_empty())] {
             summary { "All other settings" }
@@ -197,12 +202,14 @@ fn setting_inputs(fields: &Fields, config: Option<&TopicConfig>) -> Markup {
 }
 
 fn input(given: &SettingField<'_>, config: Option<&TopicConfig>) -> Markup {
-    let SettingField { setting, flag, name, text } = given;
-    let label = setting.label.unwrap_or(flag);
+    let SettingField { setting, name, text, .. } = given;
+    let label = given.label();
     let unchanged = match config {
         Some(config) => format!("now {}", settings::readable(setting, settings::value(setting, config))),
         None => format!("default: the cluster's, or {}", settings::default(setting)),
     };
+    let is_size = matches!(setting.kind, SettingKind::Size(_));
+    let unchanged = if is_size { unchanged.replace("forever", "no limit") } else { unchanged };
     let option = |it: &Choice| (it.name, format!("{}: {}", it.name, it.about.to_lowercase()));
     let options = match setting.kind {
         SettingKind::Choice(choices) => choices.iter().map(option).collect(),

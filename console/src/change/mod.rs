@@ -1,117 +1,159 @@
 //! Changes of the cluster: a form, its dry run, and then the change with its command and its undo.
 //!
-//! GET shows the dry run, with a token for exactly that change. POST needs the token, so no change is made unseen.
+//! ```text
+//!   GET /change/KIND?FIELDS   plans the change, and offers that plan under a new token
+//!   POST with the token       begins the plan, once, and redirects
+//!   GET /done?id=ID           shows the outcome, as often as it is asked
+//! ```
 
 mod forms;
-mod order;
+mod plans;
+
+use std::collections::BTreeMap;
 
 use axum::Form;
-use axum::extract::{Path, Query, RawQuery};
-use axum::http::StatusCode;
-use axum::response::Response;
+use axum::extract::{Path, Query};
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use futures::FutureExt as _;
 use maud::{Markup, html};
+use plimsoll_advice::ChangeSummary;
 use plimsoll_advice::typed::Typed;
 use serde::Deserialize;
 
 use self::forms::{Fields, Kind};
-use self::order::{Order, Outcome};
+use self::plans::Plan;
 use crate::layout::{Page, Section};
-use crate::problem::Problem;
+use crate::links;
 use crate::session::Answer;
+use crate::sessions::new_secret;
 use crate::text::{block, capital, prose};
 use crate::visit::Visit;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Confirmation {
-    token: String,
-}
-
 pub(crate) async fn preview(
     visit: Visit,
+    uri: Uri,
     Path(kind): Path<Kind>,
     Query(fields): Query<Fields>,
-    RawQuery(query): RawQuery,
 ) -> Response {
-    visit.show(preview_page(&visit, kind, &fields, &query.unwrap_or_default()).await)
+    visit.show(preview_page(&visit, &uri, kind, &fields).await)
 }
 
-async fn preview_page(visit: &Visit, kind: Kind, fields: &Fields, query: &str) -> Answer<Page> {
+async fn preview_page(visit: &Visit, uri: &Uri, kind: Kind, fields: &Fields) -> Answer<Page> {
     kind.check_permission(visit, fields)?;
     let form = forms::form(kind, fields, &visit.session.client.metadata())?;
-    let dry_run = dry_run(visit, kind, fields, query).await;
+    let dry_run = dry_run(visit, uri, kind, fields, &form.back).await;
+    // One form has both buttons, so a confirmation tells what the fields hold. Enter presses the first button.
     let body = html! {
         h1 { (form.title) }
-        @match &dry_run { Ok(shown) => (shown), Err(problem) => (problem.notice()), }
-        (form.inputs)
+        form {
+            @if let Some(inputs) = &form.inputs {
+                div.card.stack id="inputs" { (inputs) p { button { "Show the dry run" } } }
+            }
+            @if let Some(result) = dry_run.clone().unwrap_or_else(|problem| Some(problem.notice())) {
+                div id="result" tabindex="-1" autofocus { (result) }
+            }
+        }
         p { a href=(form.back) { "Go back without a change" } }
     };
     let status = dry_run.err().map_or(StatusCode::OK, |problem| problem.status);
     Ok(Page { status, ..Page::still(Section::None, &form.title, body) })
 }
 
-/// Empty until the form is filled in.
-async fn dry_run(visit: &Visit, kind: Kind, fields: &Fields, query: &str) -> Answer<Markup> {
-    let Some(order) = Order::parse(kind, fields, &visit.session.client)? else { return Ok(html! {}) };
-    let outcome = order.run(&visit.session, true).await?;
-    Ok(html! {
+/// `None` until the form is filled in.
+async fn dry_run(
+    visit: &Visit,
+    uri: &Uri,
+    kind: Kind,
+    fields: &Fields,
+    back: &str,
+) -> Answer<Option<Markup>> {
+    let (session, flags) = (&visit.session, visit.console.settings.cluster_flags.clone());
+    let Some(plan) = plans::plan(kind, fields, session).await? else { return Ok(None) };
+    let Plan { command, told, warnings, make } = plan;
+    let token = new_secret()?;
+    let is_final = told.deletes.is_some() || told.undo.is_empty();
+    let shown = html! {
+        @if fields.edited { p.notice.warn id="edited" role="alert" { "You have edited the fields, so this is a new dry run." } }
         section.card.stack id="dry-run" {
             h2 { "Dry run: nothing has changed yet" }
-            p.lead { "This would " (block(&outcome.told.would)) "." }
-            (consequences(visit, &order, &outcome, "It would delete"))
-            form method="post" action={ "?" (query) } {
-                input type="hidden" name="token" value=(visit.session.signer.sign("change", &order.subject()));
-                button class=(if outcome.is_final() { "danger" } else { "primary" }) id="confirm" { (kind.verb()) }
+            p.lead { "This would " (block(&told.would)) "." }
+            @for warning in &warnings { p.notice.warn { (prose(warning)) } }
+            (consequences(&command, &told, &flags, "It would delete"))
+            p {
+                button class=(if is_final { "danger" } else { "primary" }) id="confirm" formmethod="post" name="token" value=(token) {
+                    (kind.verb())
+                }
             }
         }
-    })
-}
-
-pub(crate) async fn make(
-    visit: Visit,
-    Path(kind): Path<Kind>,
-    Query(fields): Query<Fields>,
-    Form(confirmed): Form<Confirmation>,
-) -> Response {
-    visit.show(made(&visit, kind, &fields, &confirmed.token).await)
-}
-
-async fn made(visit: &Visit, kind: Kind, fields: &Fields, token: &str) -> Answer<Page> {
-    visit.check_writable()?;
-    let session = &visit.session;
-    let back = forms::form(kind, fields, &session.client.metadata())?.back;
-    let order =
-        Order::parse(kind, fields, &session.client)?.ok_or_else(|| Problem::wrong("No change is given."))?;
-    session.signer.check("change", &order.subject(), token)?;
-    let outcome = order.run(session, false).await;
-    session.forget();
-    tracing::info!(user = ?session.user, command = ?order.command.to_string(), done = outcome.is_ok(), "a change from the console");
-    let outcome = outcome?;
-    let body = html! {
-        h1 { "Done" }
-        section.card.stack id="done" {
-            p.lead role="status" { (capital(&block(&outcome.told.done))) "." }
-            (consequences(visit, &order, &outcome, "It deletes"))
-        }
-        p.row {
-            a.button.primary href="/" { "Overview" }
-            @if kind == Kind::Create { a.button href=(crate::links::topic(&fields.topic)) { "Open the topic" } }
-            @if !matches!(kind, Kind::Delete | Kind::DeleteGroup) { a.button href=(back) { "Go back" } }
-        }
     };
-    Ok(Page::still(Section::None, "Done", body))
+    let onward = html! {
+        @if kind == Kind::Create { a.button href=(links::topic(&fields.topic)) { "Open the topic" } }
+        @if !matches!(kind, Kind::Delete | Kind::DeleteGroup) { a.button href=(back) { "Go back" } }
+    };
+    let user = session.user.clone();
+    let change = make.map(move |made| {
+        tracing::info!(?user, command = ?command.to_string(), done = made.is_ok(), "a change from the console");
+        let told = made?;
+        Ok(html! {
+            section.card.stack id="done" {
+                p.lead role="status" { (capital(&block(&told.done))) "." }
+                (consequences(&command, &told, &flags, "It deletes"))
+            }
+            p.row { a.button.primary href="/" { "Overview" } (onward) }
+        })
+    });
+    session.once.offer(id_of(visit, uri, &token), change.boxed());
+    Ok(Some(shown))
 }
 
-fn consequences(visit: &Visit, order: &Order, outcome: &Outcome, deletes: &str) -> Markup {
-    let typed =
-        |command: &Typed| block(&command.clone().flags(&visit.console.settings.cluster_flags).to_string());
-    let undo: Vec<String> = outcome.told.undo.iter().map(typed).collect();
+/// A token is good only at the address of its dry run.
+fn id_of(visit: &Visit, uri: &Uri, token: &str) -> String {
+    visit.session.signer.sign("change", &format!("{uri}\n{token}"))
+}
+
+pub(crate) async fn confirm(
+    visit: Visit,
+    uri: Uri,
+    Query(planned): Query<BTreeMap<String, String>>,
+    Form(mut posted): Form<BTreeMap<String, String>>,
+) -> Response {
+    let token = posted.remove("token").unwrap_or_default();
+    if posted.iter().any(|(name, text)| planned.get(name).map_or("", String::as_str) != text) {
+        let fields = posted.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+        let fields: Vec<_> = fields.chain([("edited", "true")]).collect();
+        return Redirect::to(&links::to(uri.path(), &fields)).into_response();
+    }
+    let id = id_of(&visit, &uri, &token);
+    match visit.check_writable().and_then(|()| visit.session.once.confirm(&id)) {
+        Ok(()) => Redirect::to(&links::to("/done", &[("id", &id)])).into_response(),
+        Err(problem) => visit.show(Err(problem)),
+    }
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Confirmed {
+    id: String,
+}
+
+pub(crate) async fn done(visit: Visit, Query(confirmed): Query<Confirmed>) -> Response {
+    let outcome = visit.session.once.outcome(&confirmed.id).await;
+    visit.session.forget();
+    // The page of a problem is still, too, because the outcome never changes.
+    visit.show(Ok(match outcome {
+        Ok(told) => Page::still(Section::None, "Done", html! { h1 { "Done" } (told) }),
+        Err(problem) => problem.page(),
+    }))
+}
+
+fn consequences(command: &Typed, told: &ChangeSummary, cluster_flags: &str, deletes: &str) -> Markup {
+    let typed = |command: &Typed| block(&command.clone().flags(cluster_flags).to_string());
+    let undo: Vec<String> = told.undo.iter().map(typed).collect();
     html! {
-        @if let Some(lost) = &outcome.told.deletes {
+        @if let Some(lost) = &told.deletes {
             p.notice.warn id="deletes" { (deletes) " " (block(lost)) ". Deleted records do not come back." }
         }
-        @for warning in &outcome.warnings { p.notice.warn { (prose(warning)) } }
-        div { h3 { "The same as a command" } pre.command id="command" { (typed(&order.command)) } }
+        div { h3 { "The same as a command" } pre.command id="command" { (typed(command)) } }
         div {
             h3 { "Undo" }
             @if undo.is_empty() { p id="undo" { "There is none." } } @else { pre.command id="undo" { (undo.join(" && ")) } }

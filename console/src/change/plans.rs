@@ -1,17 +1,23 @@
-//! A change whose form is complete. The plans and their words come from the code that the commands use.
+//! Turns the fields of a form into a plan. The plans and their words come from the code that the commands use.
 
-use plimsoll_advice::alter::Alteration;
-use plimsoll_advice::duty::{self, Left};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use plimsoll_advice::alter::{Alteration, Altered};
+use plimsoll_advice::events::utc;
 use plimsoll_advice::place::Place;
-use plimsoll_advice::reclaim::{Chosen, Plan, committed_for};
-use plimsoll_advice::reset::{NewOffset, Wanted, reset};
+use plimsoll_advice::reclaim::{self, committed_for};
+use plimsoll_advice::reset::{self, NewOffset, Wanted};
 use plimsoll_advice::trim::{Records, TopicTrim};
 use plimsoll_advice::typed::Typed;
-use plimsoll_advice::{ChangeSummary, create, given, groups, limits, loss, moves, settings};
-use plimsoll_client::{AlterTopicRequest, Client, SpuDuty, SpuId, TopicConfig, TopicId};
+use plimsoll_advice::{ChangeSummary, create, duty, given, groups, limits, loss, moves, settings};
+use plimsoll_client::{AlterTopicRequest, Client, SpuDuty, SpuId, TopicConfig};
+use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::settings::{Kind as SettingKind, new_config};
 use plimsoll_proto::topic::{altered, with_defaults, with_request};
+use plimsoll_proto::v1::{PlanReclaimResponse, ReclaimOfLog, ReclaimReason};
 
 use super::forms::{Fields, Kind};
 use crate::pages::volume::chosen;
@@ -21,42 +27,72 @@ use crate::text::counted;
 
 /// Number of groups that a warning names.
 const NAMED_MAX: usize = 10;
+/// A dry run does not wait longer for the leader of a partition.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-enum Action {
-    Create(String, Box<TopicConfig>),
-    DeleteGroup(String),
-    Limit(Box<AlterTopicRequest>),
-    Reclaim(Chosen, ByteSize),
-    Delete(String),
-    Trim(TopicTrim),
-    Reset(Wanted),
-    Drain(SpuId),
-    BringBack(SpuId),
-    /// False resumes the moves.
-    Pause(bool),
-}
-
-pub(super) struct Order {
-    action: Action,
+/// A dry run, and the change that it shows.
+pub(super) struct Plan {
     pub(super) command: Typed,
-    topic_id: Option<TopicId>,
-}
-
-pub(super) struct Outcome {
     pub(super) told: ChangeSummary,
     pub(super) warnings: Vec<String>,
+    /// Makes the change when it is awaited.
+    pub(super) make: BoxFuture<'static, Answer<ChangeSummary>>,
 }
 
-impl Outcome {
-    /// True if no command takes all of the change back.
-    pub(super) fn is_final(&self) -> bool {
-        self.told.deletes.is_some() || self.told.undo.is_empty()
+impl Plan {
+    fn new(
+        command: Typed,
+        told: ChangeSummary,
+        make: impl Future<Output = Answer<ChangeSummary>> + Send + 'static,
+    ) -> Self {
+        Self { command, told, warnings: Vec::new(), make: make.boxed() }
     }
 }
 
-/// Parses a field unless it is empty.
-fn given<T>(text: &str, parse: impl Fn(&str) -> Result<T, String>) -> Answer<Option<T>> {
-    Some(text.trim()).filter(|text| !text.is_empty()).map(parse).transpose().map_err(Problem::wrong)
+/// Changes nothing. `None` if a needed field is empty.
+pub(super) async fn plan(kind: Kind, fields: &Fields, session: &Session) -> Answer<Option<Plan>> {
+    let (client, host) = (session.client.clone(), session.host.clone());
+    let topic = fields.topic.clone();
+    let topic_id = client.topic_id(&topic);
+    let is_empty = |text: &str| text.trim().is_empty();
+    let planning = match kind {
+        Kind::Create if topic.is_empty() => return Ok(None),
+        Kind::Limit if fields.settings().all(|field| is_empty(field.text)) => return Ok(None),
+        Kind::Reclaim if is_empty(&fields.target_free) => return Ok(None),
+        Kind::Trim if is_empty(&fields.before) => return Ok(None),
+        Kind::Reset if is_empty(&fields.to) && is_empty(&fields.shift_by) => return Ok(None),
+        Kind::Create => create(client, fields).boxed(),
+        Kind::Limit => limit(client, host, fields).boxed(),
+        Kind::Reclaim => reclaim(client, host, fields).boxed(),
+        Kind::Trim => trim(client, host, fields).boxed(),
+        Kind::Reset => reset(client, host, fields).boxed(),
+        Kind::Delete => delete(client, host, topic.clone()).boxed(),
+        Kind::DeleteGroup => delete_group(client, host, fields.group.clone()).boxed(),
+        Kind::Drain => set_duty(client, SpuId(fields.spu), SpuDuty::Draining, "spu drain").boxed(),
+        Kind::BringBack => set_duty(client, SpuId(fields.spu), SpuDuty::Serving, "spu online").boxed(),
+        Kind::Pause => pause(client, true, "partition pause-moves").boxed(),
+        Kind::Resume => pause(client, false, "partition resume-moves").boxed(),
+    };
+    let Plan { command, told, warnings, make } = planning.await?;
+    let client = session.client.clone();
+    // A plan is not good for a later topic of the same name.
+    let make = async move {
+        if client.topic_id(&topic) == topic_id { make.await } else { Err(Problem::out_of_date()) }
+    };
+    Ok(Some(Plan { command, told, warnings, make: make.boxed() }))
+}
+
+/// Parses a field unless it is empty. The error begins with the name of the field.
+fn given<T>(name: &str, text: &str, parse: impl Fn(&str) -> Result<T, String>) -> Answer<Option<T>> {
+    let parsed = Some(text.trim()).filter(|text| !text.is_empty()).map(parse).transpose();
+    parsed.map_err(|why| Problem::wrong(format!("{name}: {why}.")))
+}
+
+fn number(name: &str, text: &str, least: u32) -> Answer<Option<u32>> {
+    given(name, text, |text| {
+        let number = text.parse().ok().filter(|it| *it >= least);
+        number.ok_or_else(|| format!("'{text}' is not a whole number from {least}"))
+    })
 }
 
 /// Adds the flags that have a value.
@@ -65,25 +101,21 @@ fn with_flags(command: Typed, flags: &[(&str, &str)]) -> Typed {
     given.fold(command, |command, (flag, value)| command.flag(flag, value.trim()))
 }
 
-fn number(text: &str, least: u32) -> Answer<Option<u32>> {
-    given(text, |text| {
-        text.parse()
-            .ok()
-            .filter(|it| *it >= least)
-            .ok_or_else(|| format!("'{text}' is not a whole number from {least}"))
-    })
+/// The text of a place for a command, which would take a time without a zone for a local one.
+fn for_command(place: Option<Place>, text: &str) -> String {
+    match place {
+        Some(Place::At(ms)) => u64::try_from(ms).map_or_else(|_| format!("@{ms}"), utc),
+        _ => text.to_owned(),
+    }
 }
 
 /// The settings that are filled in, as a request and as flags of `command`.
 fn with_settings(mut command: Typed, fields: &Fields) -> Answer<(AlterTopicRequest, Typed)> {
     let mut request = AlterTopicRequest::default();
     for field in fields.settings() {
-        let parse =
-            |text: &str| settings::parse(field.setting, text).map_err(|why| format!("{}: {why}", field.flag));
+        let value = given(field.label(), field.text, |text| settings::parse(field.setting, text))?;
         let is_switch = field.setting.kind == SettingKind::Switch;
-        let Some(value) = given(field.text, parse)?.filter(|value| !is_switch || *value > 0) else {
-            continue;
-        };
+        let Some(value) = value.filter(|value| !is_switch || *value > 0) else { continue };
         field.setting.request(&mut request, value);
         let flag = format!("--{}", field.flag);
         command = if is_switch {
@@ -95,25 +127,101 @@ fn with_settings(mut command: Typed, fields: &Fields) -> Answer<(AlterTopicReque
     Ok((request, command))
 }
 
-fn parse_trim(fields: &Fields) -> Answer<(Action, Typed)> {
+/// Refuses settings that need an object store that the cluster lacks.
+fn check_supported(client: &Client, config: &TopicConfig) -> Answer<()> {
+    plimsoll_proto::remote::allow(client.metadata().object_store.as_ref(), config)
+        .map_err(|refusal| Problem::wrong(refusal.message))
+}
+
+async fn create(client: Client, fields: &Fields) -> Answer<Plan> {
+    let name = fields.topic.clone();
+    let flags = [("--partitions", fields.partitions.as_str()), ("--replicas", &fields.replicas)];
+    let (request, command) = with_settings(with_flags(Typed::new("topic create", &[&name]), &flags), fields)?;
+    let partitions = number("Partitions", &fields.partitions, 1)?.unwrap_or(1);
+    let config = new_config(partitions, number("Replicas", &fields.replicas, 1)?.unwrap_or(0), &request);
+    create::check_name(&client.metadata(), &name)?;
+    let replicas = create::planned_replicas(&client.metadata(), config)?;
+    check_supported(
+        &client,
+        &with_defaults(config, replicas).map_err(|why| Problem::wrong(why.to_string()))?,
+    )?;
+    let inherited = create::Inherited::of(&client, config).await?;
+    let mut warnings = Vec::from_iter(inherited.note);
+    warnings.extend(limits::warnings(&client, &[(name.clone(), inherited.config)]).await);
+    let what =
+        format!("topic {name} with {} of {}", counted(partitions, "partition"), counted(replicas, "replica"));
+    let undo = Vec::from_iter((!config.is_protected).then(|| Typed::new("topic delete", &[&name])));
+    let told = ChangeSummary {
+        would: format!("create {what}"),
+        done: format!("created {what}"),
+        deletes: None,
+        undo,
+    };
+    let plan = Plan::new(command, told.clone(), async move {
+        client.admin().create_topic(name, config).await?;
+        Ok(told)
+    });
+    Ok(Plan { warnings, ..plan })
+}
+
+async fn limit(client: Client, host: Host, fields: &Fields) -> Answer<Plan> {
+    let (request, command) = with_settings(Typed::new("topic alter", &[&fields.topic]), fields)?;
+    let request = AlterTopicRequest { name: fields.topic.clone(), ..request };
+    // The controllers would refuse it only after the dry run.
+    if let Some(config) =
+        client.metadata().topic_by_name(&request.name).and_then(|topic| topic.shown_config())
+    {
+        altered(&config, &request).map_err(|why| Problem::wrong(why.to_string()))?;
+    }
+    check_supported(&client, &with_request(&TopicConfig::default(), &request))?;
+    let alteration = Alteration::plan(&client, &host, request.clone()).await?;
+    let before = alteration.before;
+    let shown = alteration.run(&client, true).await?;
+    let warnings = limits::warnings(&client, &[(request.name.clone(), shown.after)]).await;
+    let plan = Plan::new(command, summary_of(&shown), async move {
+        let alteration = Alteration::plan(&client, &host, request).await?;
+        if alteration.before != before {
+            return Err(Problem::out_of_date());
+        }
+        Ok(summary_of(&alteration.run(&client, false).await?))
+    });
+    Ok(Plan { warnings, ..plan })
+}
+
+fn summary_of(altered: &Altered) -> ChangeSummary {
+    let (said, losses) = (altered.said(), altered.losses());
+    ChangeSummary {
+        would: format!("alter {said}"),
+        done: format!("altered {said}"),
+        deletes: (!losses.is_empty()).then(|| losses.join("; ")),
+        undo: altered.undo().into_iter().collect(),
+    }
+}
+
+async fn trim(client: Client, host: Host, fields: &Fields) -> Answer<Plan> {
     let command =
         with_flags(Typed::new("topic trim", &[&fields.topic]), &[("--partition", &fields.partition)]);
     let (records, command) = match fields.before.trim() {
         "read" => (Records::Read, command.flags(" --read")),
         "all" => (Records::Before(Place::Latest), command.flags(" --all")),
-        place => (
-            Records::Before(place.parse().map_err(|why: String| Problem::wrong(why))?),
-            command.flag("--before", place),
-        ),
+        text => {
+            let place = Place::in_utc(text).map_err(|why| Problem::wrong(format!("Before: {why}.")))?;
+            (Records::Before(place), command.flag("--before", for_command(Some(place), text)))
+        }
     };
-    let partitions = Vec::from_iter(number(&fields.partition, 0)?);
-    Ok((Action::Trim(TopicTrim { topic: fields.topic.clone(), partitions, records }), command))
+    let partitions = Vec::from_iter(number("Partition", &fields.partition, 0)?);
+    let trim = TopicTrim { topic: fields.topic.clone(), partitions, records };
+    let planned = trim.plan(&client, &host, LEADER_WAIT_MAX).await?;
+    Ok(Plan::new(command, planned.told.clone(), async move {
+        planned.make(&client).await?;
+        Ok(planned.told)
+    }))
 }
 
-fn parse_reset(fields: &Fields) -> Answer<(Action, Typed)> {
-    let shift =
-        given(&fields.shift_by, |text| text.parse().map_err(|_| format!("'{text}' is not a whole number")))?;
-    let to = match (given(&fields.to, str::parse)?, shift) {
+async fn reset(client: Client, host: Host, fields: &Fields) -> Answer<Plan> {
+    let place = given("Continue at", &fields.to, Place::in_utc)?;
+    let whole = |text: &str| text.parse::<i64>().map_err(|_| format!("'{text}' is not a whole number"));
+    let to = match (place, given("Shift by", &fields.shift_by, whole)?) {
         (Some(place), None) => NewOffset::At(place),
         (None, Some(by)) => NewOffset::Shifted(by),
         _ => return Err(Problem::wrong("Give a position or a shift, not both.")),
@@ -121,178 +229,70 @@ fn parse_reset(fields: &Fields) -> Answer<(Action, Typed)> {
     let flags = [
         ("--topic", fields.topic.as_str()),
         ("--partition", &fields.partition),
-        ("--to", &fields.to),
+        ("--to", &for_command(place, &fields.to)),
         ("--shift-by", &fields.shift_by),
     ];
     let command = with_flags(Typed::new("group reset", &[&fields.group]), &flags);
-    let topic = given(&fields.topic, |topic| Ok(topic.to_owned()))?;
-    let partitions = Vec::from_iter(number(&fields.partition, 0)?);
+    let topic = given("Topic", &fields.topic, |topic| Ok(topic.to_owned()))?;
+    let partitions = Vec::from_iter(number("Partition", &fields.partition, 0)?);
     if topic.is_none() && !partitions.is_empty() {
         return Err(Problem::wrong("A partition needs its topic."));
     }
-    Ok((Action::Reset(Wanted { group: fields.group.clone(), topic, partitions, to }), command))
+    let wanted = Wanted { group: fields.group.clone(), topic, partitions, to };
+    let planned = reset::plan(&client, &host, &wanted, LEADER_WAIT_MAX).await?;
+    Ok(Plan::new(command, planned.told.clone(), async move {
+        planned.make(&client).await?;
+        Ok(planned.told)
+    }))
 }
 
-impl Order {
-    /// `None` if a needed field is empty.
-    pub(super) fn parse(kind: Kind, fields: &Fields, client: &Client) -> Answer<Option<Self>> {
-        let Fields { topic, spu, .. } = fields;
-        let (action, command) = match kind {
-            Kind::Create if topic.is_empty() => return Ok(None),
-            Kind::Create => {
-                let flags = [("--partitions", fields.partitions.as_str()), ("--replicas", &fields.replicas)];
-                let (request, command) =
-                    with_settings(with_flags(Typed::new("topic create", &[topic]), &flags), fields)?;
-                let (partitions, replicas) =
-                    (number(&fields.partitions, 1)?.unwrap_or(1), number(&fields.replicas, 1)?.unwrap_or(0));
-                let config = new_config(partitions, replicas, &request);
-                (Action::Create(topic.clone(), Box::new(config)), command)
-            }
-            Kind::DeleteGroup => {
-                (Action::DeleteGroup(fields.group.clone()), Typed::new("group delete", &[&fields.group]))
-            }
-            Kind::Limit => {
-                let (request, command) = with_settings(Typed::new("topic alter", &[topic]), fields)?;
-                if request == AlterTopicRequest::default() {
-                    return Ok(None);
-                }
-                (Action::Limit(Box::new(AlterTopicRequest { name: topic.clone(), ..request })), command)
-            }
-            Kind::Reclaim => {
-                let Some(target) = given(&fields.target_free, given::size)? else { return Ok(None) };
-                let volume = chosen(&client.metadata(), *spu, &fields.volume)?;
-                let command =
-                    Typed::new("disk reclaim", &[]).flag("--spu", spu).flag("--volume", &volume.path);
-                (Action::Reclaim(volume, target), command.flag("--target-free", fields.target_free.trim()))
-            }
-            Kind::Delete => (Action::Delete(topic.clone()), Typed::new("topic delete", &[topic])),
-            Kind::Trim if fields.before.trim().is_empty() => return Ok(None),
-            Kind::Trim => parse_trim(fields)?,
-            Kind::Reset if fields.to.trim().is_empty() && fields.shift_by.trim().is_empty() => {
-                return Ok(None);
-            }
-            Kind::Reset => parse_reset(fields)?,
-            Kind::Drain => (Action::Drain(SpuId(*spu)), Typed::new("spu drain", &[&spu.to_string()])),
-            Kind::BringBack => {
-                (Action::BringBack(SpuId(*spu)), Typed::new("spu online", &[&spu.to_string()]))
-            }
-            Kind::Pause => (Action::Pause(true), Typed::new("partition pause-moves", &[])),
-            Kind::Resume => (Action::Pause(false), Typed::new("partition resume-moves", &[])),
-        };
-        Ok(Some(Self { action, command, topic_id: client.topic_id(topic) }))
-    }
-
-    /// The text that the token signs. With the id, a dry run is not good for a later topic of the same name.
-    pub(super) fn subject(&self) -> String {
-        format!("{:?} {}", self.topic_id, self.command)
-    }
-
-    pub(super) async fn run(&self, session: &Session, dry_run: bool) -> Answer<Outcome> {
-        match &self.action {
-            Action::Create(name, config) => Box::pin(create(&session.client, name, **config, dry_run)).await,
-            Action::DeleteGroup(name) => Ok(Outcome {
-                told: Box::pin(groups::delete(&session.client, &session.host, name, None, dry_run)).await?,
-                warnings: Vec::new(),
-            }),
-            Action::Limit(request) => Box::pin(limit(session, request, dry_run)).await,
-            Action::Reclaim(volume, target) => Box::pin(reclaim(session, volume, *target, dry_run)).await,
-            Action::Delete(topic) => Box::pin(delete(session, topic, dry_run)).await,
-            Action::Trim(trim) => {
-                let (told, _) = Box::pin(trim.run(&session.client, &session.host, dry_run)).await?;
-                Ok(Outcome { told, warnings: Vec::new() })
-            }
-            Action::Reset(wanted) => {
-                let (told, _) = Box::pin(reset(&session.client, &session.host, wanted, dry_run)).await?;
-                Ok(Outcome { told, warnings: Vec::new() })
-            }
-            Action::Drain(spu) => Box::pin(drain(&session.client, *spu, dry_run)).await,
-            Action::BringBack(spu) => {
-                let told =
-                    Box::pin(duty::set(&session.client, *spu, SpuDuty::Serving, false, dry_run)).await?;
-                Ok(Outcome { told, warnings: Vec::new() })
-            }
-            Action::Pause(is_paused) => {
-                let told = Box::pin(moves::pause(&session.client, *is_paused, dry_run)).await?;
-                Ok(Outcome { told, warnings: Vec::new() })
-            }
+async fn reclaim(client: Client, host: Host, fields: &Fields) -> Answer<Plan> {
+    let target = given("Free space", &fields.target_free, given::size)?.map_or(0, |size| size.0);
+    let volume = chosen(&client.metadata(), fields.spu, &fields.volume)?;
+    let command = Typed::new("disk reclaim", &[]).flag("--spu", fields.spu).flag("--volume", &volume.path);
+    let command = command.flag("--target-free", fields.target_free.trim());
+    let shown = client.node(volume.spu).plan_reclaim(volume.volume_id.clone(), target).await?;
+    let committed = in_time(host, committed_for(&client, std::iter::once(&shown))).await.ok();
+    let planned = reclaim::Plan::new(&volume, shown.clone(), &client.metadata(), committed.as_ref());
+    let mut warnings = reclaim_warnings(&planned);
+    warnings
+        .extend(committed.is_none().then(|| "It is not known which groups would lose records.".to_owned()));
+    let plan = Plan::new(command, summary_of_reclaim(&planned), async move {
+        let (node, id) = (client.node(volume.spu), &volume.volume_id);
+        // The node plans again. If the disk has filled since, the same target would delete more.
+        let wanted = target.saturating_sub(shown.free_bytes).min(shown.bytes);
+        let target = target.min(node.plan_reclaim(id.clone(), 0).await?.free_bytes.saturating_add(wanted));
+        if goes_further(&node.plan_reclaim(id.clone(), target).await?, &shown) {
+            return Err(Problem::out_of_date());
         }
-    }
+        let answer = node.reclaim(id.clone(), target).await?;
+        Ok(summary_of_reclaim(&reclaim::Plan::new(&volume, answer, &client.metadata(), None)))
+    });
+    Ok(Plan { warnings, ..plan })
 }
 
-async fn create(client: &Client, name: &str, config: TopicConfig, dry_run: bool) -> Answer<Outcome> {
-    create::check_name(&client.metadata(), name)?;
-    let replicas = create::planned_replicas(&client.metadata(), config)?;
-    check_supported(
-        client,
-        &with_defaults(config, replicas).map_err(|why| Problem::wrong(why.to_string()))?,
-    )?;
-    let inherited = create::Inherited::of(client, config).await?;
-    if !dry_run {
-        client.admin().create_topic(name, config).await?;
-    }
-    let what = format!(
-        "topic {name} with {} of {}",
-        counted(config.partitions, "partition"),
-        counted(replicas, "replica")
-    );
-    let undo = Vec::from_iter((!config.is_protected).then(|| Typed::new("topic delete", &[name])));
-    Ok(Outcome {
-        told: ChangeSummary {
-            would: format!("create {what}"),
-            done: format!("created {what}"),
-            deletes: None,
-            undo,
-        },
-        warnings: [
-            Vec::from_iter(inherited.note),
-            limits::warnings(client, &[(name.to_owned(), inherited.config)]).await,
-        ]
-        .concat(),
-    })
-}
-
-/// Refuses settings that need an object store that the cluster lacks.
-fn check_supported(client: &Client, config: &TopicConfig) -> Answer<()> {
-    plimsoll_proto::remote::allow(client.metadata().object_store.as_ref(), config)
-        .map_err(|refusal| Problem::wrong(refusal.message))
-}
-
-async fn limit(session: &Session, request: &AlterTopicRequest, dry_run: bool) -> Answer<Outcome> {
-    let Session { client, host, .. } = session;
-    // The controllers would refuse it only after the dry run.
-    if let Some(config) =
-        client.metadata().topic_by_name(&request.name).and_then(|topic| topic.shown_config())
-    {
-        altered(&config, request).map_err(|why| Problem::wrong(why.to_string()))?;
-    }
-    check_supported(client, &with_request(&TopicConfig::default(), request))?;
-    let done = Alteration::plan(client, host, request.clone()).await?.run(client, dry_run).await?;
-    let (said, losses) = (done.said(), done.losses());
-    let told = ChangeSummary {
-        would: format!("alter {said}"),
-        done: format!("altered {said}"),
-        deletes: (!losses.is_empty()).then(|| losses.join("; ")),
-        undo: done.undo().into_iter().collect(),
+/// True if a reclaim gives up records for room that the shown one keeps. Expired records go in any case.
+fn goes_further(now: &PlanReclaimResponse, shown: &PlanReclaimResponse) -> bool {
+    let was_shown = |log: &ReclaimOfLog| {
+        let mut same =
+            shown.logs.iter().filter(|it| it.topic_id == log.topic_id && it.partition == log.partition);
+        same.any(|it| it.log_start_after >= log.log_start_after)
     };
-    Ok(Outcome { told, warnings: limits::warnings(client, &[(request.name.clone(), done.after)]).await })
+    now.logs.iter().any(|log| log.reason() == ReclaimReason::Pressure && !was_shown(log))
 }
 
-async fn reclaim(session: &Session, volume: &Chosen, target: ByteSize, dry_run: bool) -> Answer<Outcome> {
-    let (client, mut warnings) = (&session.client, Vec::new());
-    let (node, id) = (client.node(volume.spu), volume.volume_id.clone());
-    let (answer, committed) = if dry_run {
-        let answer = node.plan_reclaim(id, target.0).await?;
-        let committed =
-            in_time(session.host.clone(), committed_for(client, std::iter::once(&answer))).await.ok();
-        warnings.extend(
-            committed.is_none().then(|| "It is not known which groups would lose records.".to_owned()),
-        );
-        (answer, committed)
-    } else {
-        // The deletion must not wait for consumer groups: the full disk may be blocking them.
-        (node.reclaim(id, target.0).await?, None)
-    };
-    let plan = Plan::new(volume, answer, &client.metadata(), committed.as_ref());
+fn summary_of_reclaim(plan: &reclaim::Plan) -> ChangeSummary {
+    let what = plan.deletes();
+    ChangeSummary {
+        would: format!("delete {what}"),
+        done: format!("began to delete {what}"),
+        deletes: None,
+        undo: Vec::new(),
+    }
+}
+
+fn reclaim_warnings(plan: &reclaim::Plan) -> Vec<String> {
+    let mut warnings = Vec::new();
     let readers =
         plan.logs.iter().flat_map(|log| log.groups.iter().flatten().map(move |reader| (log, reader)));
     for (at, (log, reader)) in readers.enumerate().take(NAMED_MAX + 1) {
@@ -308,39 +308,50 @@ async fn reclaim(session: &Session, volume: &Chosen, target: ByteSize, dry_run: 
             "The target needs {missing} more, but nothing else may be deleted. Limit or delete a topic."
         ));
     }
-    let what = plan.deletes();
-    let (would, done) = (format!("delete {what}"), format!("began to delete {what}"));
-    Ok(Outcome { told: ChangeSummary { would, done, deletes: None, undo: Vec::new() }, warnings })
+    warnings
 }
 
-async fn delete(session: &Session, topic: &str, dry_run: bool) -> Answer<Outcome> {
-    session.client.metadata().topic_by_name(topic).map(loss::check_unprotected).transpose()?;
-    let loss = loss::loss(&session.client, &session.host, topic, None).await;
-    if !dry_run {
-        session.client.admin().delete_topic(topic).await?;
+async fn delete(client: Client, host: Host, topic: String) -> Answer<Plan> {
+    client.metadata().topic_by_name(&topic).map(loss::check_unprotected).transpose()?;
+    let told = summary_of_deletion(&client, &host, &topic).await;
+    let plan = Plan::new(Typed::new("topic delete", &[&topic]), told, async move {
+        let told = summary_of_deletion(&client, &host, &topic).await;
+        client.admin().delete_topic(topic).await?;
+        Ok(told)
+    });
+    // Otherwise nobody could delete a topic that floods a disk.
+    Ok(Plan { warnings: vec!["Records that arrive after this dry run are deleted, too.".to_owned()], ..plan })
+}
+
+async fn summary_of_deletion(client: &Client, host: &Host, topic: &str) -> ChangeSummary {
+    let loss = loss::loss(client, host, topic, None).await;
+    ChangeSummary {
+        would: format!("delete topic {topic}"),
+        done: format!("deleted topic {topic}"),
+        deletes: Some(format!("{}{}", loss.lost, loss.groups_in_words())),
+        undo: Vec::new(),
     }
-    let (would, done) = (format!("delete topic {topic}"), format!("deleted topic {topic}"));
-    Ok(Outcome {
-        told: ChangeSummary {
-            would,
-            done,
-            deletes: Some(format!("{}{}", loss.lost, loss.groups_in_words())),
-            undo: Vec::new(),
-        },
-        warnings: Vec::new(),
-    })
 }
 
-async fn drain(client: &Client, spu: SpuId, dry_run: bool) -> Answer<Outcome> {
-    let left = Left::of(&client.metadata(), spu);
-    let mut told = duty::set(client, spu, SpuDuty::Draining, false, dry_run).await?;
-    let (first, lacking) =
-        told.would.split_once("; ").map_or((told.would.as_str(), None), |(first, rest)| (first, Some(rest)));
-    let lacking = lacking.map(|text| format!("{}.", crate::text::capital(text)));
-    told.would =
-        format!("{first}, and move {} to other nodes", counted(left.all - left.stuck.len(), "replica"));
-    let stuck = counted(left.stuck.len(), "replica");
-    let stuck =
-        (!left.stuck.is_empty()).then(|| format!("No other node can take {stuck}. Add a node to move them."));
-    Ok(Outcome { told, warnings: stuck.into_iter().chain(lacking).collect() })
+async fn delete_group(client: Client, host: Host, group: String) -> Answer<Plan> {
+    let told = groups::delete(&client, &host, &group, None, true).await?;
+    let command = Typed::new("group delete", &[&group]);
+    Ok(Plan::new(
+        command,
+        told,
+        async move { Ok(groups::delete(&client, &host, &group, None, false).await?) },
+    ))
+}
+
+async fn set_duty(client: Client, spu: SpuId, new: SpuDuty, command: &str) -> Answer<Plan> {
+    let told = duty::set(&client, spu, new, false, true).await?;
+    let command = Typed::new(command, &[&spu.to_string()]);
+    Ok(Plan::new(command, told, async move { Ok(duty::set(&client, spu, new, false, false).await?) }))
+}
+
+async fn pause(client: Client, is_paused: bool, command: &str) -> Answer<Plan> {
+    let told = moves::pause(&client, is_paused, true).await?;
+    Ok(Plan::new(Typed::new(command, &[]), told, async move {
+        Ok(moves::pause(&client, is_paused, false).await?)
+    }))
 }

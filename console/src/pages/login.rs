@@ -79,16 +79,12 @@ async fn session_id(console: &Console, fields: &Fields, browser: &Peer) -> Answe
     console.sessions.log_in(&fields.user, &fields.password, browser.address).await
 }
 
-pub(crate) async fn log_out(
-    State(console): State<Arc<Console>>,
-    headers: HeaderMap,
-    Form(fields): Form<Fields>,
-) -> Answer<Response> {
+/// Needs no token, because the tab may be of an earlier session. The guard keeps other sites out.
+pub(crate) async fn log_out(State(console): State<Arc<Console>>, headers: HeaderMap) -> Response {
     if let Some(session) = console.sessions.of(&headers) {
-        session.signer.check("log out", "", &fields.token)?;
         console.sessions.end(&session);
     }
-    Ok(with_cookie(&console, &headers, "; Max-Age=0", "/login"))
+    with_cookie(&console, &headers, "; Max-Age=0", "/login")
 }
 
 fn with_cookie(console: &Console, headers: &HeaderMap, value: &str, to: &str) -> Response {

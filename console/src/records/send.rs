@@ -5,8 +5,9 @@ use std::time::Duration;
 use axum::Form;
 use axum::extract::Query;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use maud::html;
-use plimsoll_client::{Delivered, OnFull, Operation, Record};
+use futures::FutureExt as _;
+use maud::{Markup, html};
+use plimsoll_client::{Client, Delivered, OnFull, Operation, Record};
 use plimsoll_proto::access::Resource;
 use serde::Deserialize;
 
@@ -14,10 +15,13 @@ use crate::layout::{Page, Section};
 use crate::links;
 use crate::parts::field;
 use crate::problem::Problem;
-use crate::session::Answer;
+use crate::session::{Answer, Session};
+use crate::sessions::new_secret;
 use crate::visit::Visit;
 
 const DELIVERY_MAX: Duration = Duration::from_secs(10);
+/// A browser writes a byte as up to six, so every value of 1 MiB fits.
+pub(crate) const FORM_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -29,63 +33,77 @@ pub(crate) struct Fields {
     /// `NAME=VALUE` on each line.
     headers: String,
     partition: String,
-    /// The offset of the record that was just sent to `partition`.
-    sent: Option<u64>,
+    /// Differs each time that the form is shown.
+    serial: String,
+    /// The id of the change that has just sent a record.
+    sent: String,
 }
 
 pub(crate) async fn form(visit: Visit, Query(fields): Query<Fields>) -> Response {
-    visit.show(page(&visit, &fields, None))
+    let sent = visit.session.once.outcome(&fields.sent).await;
+    visit.show(page(&visit, &fields, Ok(sent.unwrap_or_default())))
 }
 
-fn page(visit: &Visit, fields: &Fields, problem: Option<Problem>) -> Answer<Page> {
+/// `last` is the outcome of the attempt before.
+fn page(visit: &Visit, fields: &Fields, last: Answer<Markup>) -> Answer<Page> {
     visit.check_may(Operation::Produce, Resource::Topic(&fields.topic))?;
     let topic = fields.topic.as_str();
     visit.session.client.topic_id(topic).ok_or_else(Problem::no_topic)?;
-    let sent = fields.partition.parse::<u32>().ok().zip(fields.sent);
+    let serial = new_secret()?;
     let body = html! {
         h1 { span.dim { "Send a record to " } a href=(links::records(topic)) { (topic) } }
-        @if let Some(problem) = &problem { (problem.notice()) }
-        @if let Some((partition, offset)) = sent {
-            p.notice.good id="sent" role="status" {
-                "Sent: " a href=(links::record("/record", topic, partition, offset)) { "partition " (partition) ", offset " (offset) } "."
-            }
-        }
+        @match &last { Ok(sent) => (sent), Err(problem) => (problem.notice()), }
         form.card.stack method="post" action="/send" {
             input type="hidden" name="token" value=(visit.session.signer.sign("send", topic));
+            input type="hidden" name="serial" value=(serial);
             input type="hidden" name="topic" value=(topic);
             (field("Key", "key", &fields.key, "none"))
             // A browser drops a line end at the beginning of a text area.
             label { "Value" textarea name="value" rows="8" spellcheck="false" { "\n" (fields.value) } }
             label { "Headers" textarea name="headers" rows="2" placeholder="name=value, one on each line" { (fields.headers) } }
-            (field("Partition", "partition", if sent.is_some() { "" } else { &fields.partition }, "by the key"))
+            (field("Partition", "partition", &fields.partition, "by the key"))
             p { button.primary { "Send" } span.dim { " A record can't be taken back." } }
         }
     };
     let page = Page::still(Section::Topics, &format!("Send to {topic}"), body);
-    Ok(Page { status: problem.map_or(page.status, |problem| problem.status), ..page })
+    Ok(Page { status: last.err().map_or(page.status, |problem| problem.status), ..page })
 }
 
-/// Leads to another page afterwards, so that a reload does not send the record again.
+/// After a failure, the answer is the form with its text, and with a new serial for the next attempt.
 pub(crate) async fn send(visit: Visit, Form(fields): Form<Fields>) -> Response {
-    match deliver(&visit, &fields).await {
-        Ok(Delivered { partition, offset, .. }) => {
-            let (partition, sent) =
-                (partition.to_string(), offset.map(|it| it.to_string()).unwrap_or_default());
-            let done =
-                links::to("/send", &[("topic", &fields.topic), ("partition", &partition), ("sent", &sent)]);
-            Redirect::to(&done).into_response()
+    match send_once(&visit, &fields).await {
+        Ok(id) => {
+            Redirect::to(&links::to("/send", &[("topic", &fields.topic), ("sent", &id)])).into_response()
         }
-        Err(problem) => visit.show(page(&visit, &fields, Some(problem))),
+        Err(problem) => visit.show(page(&visit, &fields, Err(problem))),
     }
 }
 
-async fn deliver(visit: &Visit, fields: &Fields) -> Answer<Delivered> {
+/// The same form with the same text is the same change. Returns its id.
+async fn send_once(visit: &Visit, fields: &Fields) -> Answer<String> {
     visit.check_writable()?;
-    visit.session.signer.check("send", &fields.topic, &fields.token)?;
-    let record = record(fields)?;
-    let settings = visit.session.client.producer(&fields.topic).on_full(OnFull::Fail).deadline(DELIVERY_MAX);
+    let Session { client, signer, once, .. } = &*visit.session;
+    let Fields { topic, key, value, headers, partition, serial, .. } = fields;
+    signer.check("send", topic, &fields.token)?;
+    let id = signer.sign("record", &format!("{:?}", [serial, topic, key, value, headers, partition]));
+    once.offer(id.clone(), deliver(client.clone(), topic.clone(), record(fields)?).boxed());
+    once.confirm(&id)?;
+    once.outcome(&id).await.map(|_| id)
+}
+
+async fn deliver(client: Client, topic: String, record: Record) -> Answer<Markup> {
+    let settings = client.producer(&topic).on_full(OnFull::Fail).deadline(DELIVERY_MAX);
     let producer = Box::pin(settings.build()).await?;
-    Ok(producer.send(record).await?.await?)
+    let Delivered { partition, offset, .. } = producer.send(record).await?.await?;
+    Ok(html! {
+        p.notice.good id="sent" role="status" {
+            "Sent to partition " (partition)
+            @if let Some(offset) = offset {
+                ", " a href=(links::record("/record", &topic, partition, offset.get())) { "offset " (offset.get()) }
+            }
+            "."
+        }
+    })
 }
 
 fn record(fields: &Fields) -> Answer<Record> {

@@ -188,8 +188,11 @@ async fn reset(args: ResetArgs, host: &Host) -> Outcome {
     let to = to.map_or(NewOffset::Shifted(shift_by.unwrap_or(0)), NewOffset::At);
     let client = connect.connect(host).await?;
     let wanted = Wanted { group, topic, partitions, to };
-    let (told, offsets) = reset::reset(&client, host, &wanted, change.dry_run).await?;
-    Change::told(change, told, Reset { offsets }).print(change)
+    let planned = reset::plan(&client, host, &wanted, Duration::MAX).await?;
+    if !change.dry_run {
+        planned.make(&client).await?;
+    }
+    Change::told(change, planned.told, Reset { offsets: planned.changes }).print(change)
 }
 
 async fn set(args: SetArgs, host: &Host) -> Outcome {

@@ -1,5 +1,7 @@
 //! `plimsoll topic trim`.
 
+use std::time::Duration;
+
 use clap::{ArgGroup, Args};
 use plimsoll_advice::trim::{Records, TopicTrim};
 use plimsoll_host::Host;
@@ -39,7 +41,10 @@ pub(super) async fn trim(args: TrimArgs, host: &Host) -> Outcome {
         None => Records::Read,
     };
     let trim = TopicTrim { topic: args.name, partitions: args.partitions, records };
-    let done = Box::pin(trim.run(&client, host, args.change.dry_run)).await;
-    let (told, trimmed) = done.map_err(|error| known::suggest(&client, &trim.topic, error.into()))?;
-    Change::told(args.change, told, trimmed).print(args.change)
+    let planned = Box::pin(trim.plan(&client, host, Duration::MAX)).await;
+    let planned = planned.map_err(|error| known::suggest(&client, &trim.topic, error.into()))?;
+    if !args.change.dry_run {
+        planned.make(&client).await?;
+    }
+    Change::told(args.change, planned.told, planned.trimmed).print(args.change)
 }

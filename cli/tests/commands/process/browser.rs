@@ -75,6 +75,11 @@ impl Browser {
         self.request(&format!("POST {path}"), &format!("Host: {0}\r\nOrigin: http://{0}", self.address), form)
     }
 
+    /// Posts a form, and gets the page to which the answer leads.
+    pub(crate) fn submit(&self, path: &str, form: &str) -> Reply {
+        self.get(&self.post(path, form).has(303, &[]).header("location"))
+    }
+
     /// Waits until a page has these words.
     pub(crate) fn until(&self, path: &str, words: &str) -> Reply {
         eventually(|| match self.get(path) {
@@ -89,6 +94,12 @@ impl Reply {
     pub(crate) fn between(&self, before: &str, after: char) -> String {
         let (_, rest) = self.body.rsplit_once(before).unwrap_or_else(|| panic!("no {before}: {self:?}"));
         rest.split(after).next().unwrap().replace("&amp;", "&")
+    }
+
+    /// The value of the first header with this name.
+    pub(crate) fn header(&self, name: &str) -> String {
+        let value = self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+        value.unwrap_or_else(|| panic!("no {name}: {self:?}")).to_owned()
     }
 
     /// The token of the last form, as a field.
