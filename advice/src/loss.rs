@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use plimsoll_client::limit_preview::LimitPreview;
 use plimsoll_client::{
-    AdminError, Client, ListOffsetsResponse, PartitionId, PartitionInfo, Refusal, TopicConfig, TopicId,
-    TopicInfo,
+    AdminError, Client, ListOffsetsResponse, PartitionId, PartitionInfo, Refusal, SpuId, TopicConfig,
+    TopicId, TopicInfo,
 };
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
@@ -81,6 +81,51 @@ pub async fn loss(client: &Client, host: &Host, topic: &str, after: Option<Topic
         _ => unread_by_group(client, host, topic_id, &deleted).await,
     };
     loss
+}
+
+/// Records of a partition that only the object store has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct OnlyInStore {
+    pub topic: String,
+    pub partition: u32,
+    pub offsets: std::ops::Range<u64>,
+}
+
+/// The uploaded records that the disks lack. If the leader does not answer, all uploaded records of its partition count.
+pub async fn only_in_store(client: &Client, host: &Host) -> Vec<OnlyInStore> {
+    let image = client.metadata();
+    let mut asked = Vec::new();
+    for (topic_id, topic) in image.topics.iter() {
+        for info in &topic.partitions {
+            let Some(log) = info.remote.as_deref().filter(|log| !log.is_empty()) else { continue };
+            let partition = PartitionId { topic_id: *topic_id, index: info.index };
+            asked.push(async move {
+                let end = whole_on_disks_from(client, host, partition, info)
+                    .await
+                    .map_or(log.end, |from| from.min(log.end));
+                OnlyInStore { topic: topic.name.clone(), partition: info.index, offsets: log.start..end }
+            });
+        }
+    }
+    let mut found: Vec<OnlyInStore> = stream::iter(asked).buffered(AT_ONCE).collect().await;
+    found.retain(|it| !it.offsets.is_empty());
+    found
+}
+
+/// The offset from which on no replica in sync has evicted a record. Any of them may have to upload the records again.
+async fn whole_on_disks_from(
+    client: &Client,
+    host: &Host,
+    partition: PartitionId,
+    info: &PartitionInfo,
+) -> Option<u64> {
+    let Some(of_leader) = groups::ends(client, host, partition).await?.remote else { return Some(0) };
+    let mut from = of_leader.local_start;
+    for spu in info.in_sync.iter().filter(|spu| **spu != info.leader) {
+        let ends = client.node(SpuId(*spu)).offsets(partition).await.ok()?;
+        from = from.max(ends.remote?.local_start);
+    }
+    Some(from)
 }
 
 /// The records of a partition in the object store. Without a leader, they may be its only ones.

@@ -21,7 +21,30 @@ impl Admin {
         dry_run: bool,
     ) -> Result<(), AdminError> {
         let backup_interval_ms = backup_interval.map(|it| saturate::<u64>(it.as_nanos().div_ceil(1_000_000)));
-        let request = v1::ConfigureObjectStoreRequest { spills, backup_interval_ms, dry_run };
+        self.change_object_store(v1::ConfigureObjectStoreRequest {
+            spills,
+            backup_interval_ms,
+            dry_run,
+            ..Default::default()
+        })
+        .await
+    }
+
+    /// Forgets all objects of a store whose content is lost, so that the leaders upload their records again. Records that were only
+    /// in the store are given up. With `dry_run` the call only checks that the store is lost.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` unless every running storage node fails to use the store, and it lacks its marker.
+    pub async fn start_object_store_afresh(&self, dry_run: bool) -> Result<(), AdminError> {
+        self.change_object_store(v1::ConfigureObjectStoreRequest {
+            starts_afresh: true,
+            dry_run,
+            ..Default::default()
+        })
+        .await
+    }
+
+    async fn change_object_store(&self, request: v1::ConfigureObjectStoreRequest) -> Result<(), AdminError> {
         self.call(&mut false, move |mut admin| async move { admin.configure_object_store(request).await })
             .await
             .map(drop)

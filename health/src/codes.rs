@@ -160,8 +160,8 @@ codes! {
     ObjectStoreFailed "OBJECT_STORE_FAILED" Critical
         says "The object store can't be used." "Uploads wait, and so do consumers of uploaded records."
         cause "A storage node can't use the object store. The finding has the error of the store."
-        effect "No record is lost. Topics with remote storage keep new records on their disks until those are full, and consumers wait for old records."
-        remedy "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
+        effect "The back-up stands still. Topics with remote storage keep new records on their disks until those are full, and consumers wait for old records."
+        remedy "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. If the content of the store is gone for good, run `plimsoll cluster object-store --start-afresh`. A cluster that was started from a back-up needs `plimsoll cluster restore`."
         next "Repair the store, the network to it, or the credentials. To test them:" "plimsoll doctor"
         alert page(30, Per::Cluster, Source::Entry);
     TieringStopped "TIERING_STOPPED" Critical

@@ -124,6 +124,14 @@ pub fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
 }
 
+/// As [`backup_age`], for the back-up of a running cluster.
+pub fn backup_state(store: &plimsoll_proto::v1::ObjectStoreInfo, now_ms: u64) -> String {
+    match store.fault {
+        Some(_) => "its content is not known while the store fails".to_owned(),
+        None => backup_age(store.backup_complete_ms(), now_ms),
+    }
+}
+
 /// Tells up to which time a back-up is complete.
 pub fn backup_age(complete_ms: u64, now_ms: u64) -> String {
     match complete_ms {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::ids::{LeaderEpoch, PartitionId};
 use crate::image::MetadataImage;
 use crate::remote::NOTHING;
-use crate::v1::{ErrorDetail, ObjectStoreInfo, Reason, RemoteLog, TopicConfig};
+use crate::v1::{ErrorDetail, ObjectStoreInfo, Reason, RemoteLog, TopicConfig, TopicDownload};
 
 /// The intervals that a cluster can have.
 pub const INTERVAL_MS: RangeInclusive<u64> = 5000..=7 * 24 * 3_600_000;
@@ -24,10 +24,27 @@ impl ObjectStoreInfo {
         self.is_recovering() || self.emptied_stores.contains(&index)
     }
 
+    /// The back-up has everything from before this time. 0 while a node can't use the store, because the objects may be gone.
+    pub fn backup_complete_ms(&self) -> u64 {
+        self.backup.filter(|_| self.fault.is_none()).map_or(0, |backup| backup.complete_ms)
+    }
+
     /// The interval, if the cluster writes its back-up now. During a recovery it would replace the back-up by a part of it.
     pub fn backs_up_within(&self) -> Option<Duration> {
         let backup = self.backup.filter(|_| !self.is_read_only && self.recovering_from.is_empty())?;
         Some(Duration::from_millis(backup.interval_ms))
+    }
+}
+
+impl TopicDownload {
+    /// Size of all its partitions.
+    pub fn total_bytes(&self) -> u64 {
+        self.bytes.iter().fold(0, |sum, bytes| bytes.saturating_add(sum))
+    }
+
+    /// See [`crate::v1::RecoveryStart::remote_from_bytes`].
+    pub fn becomes_remote(&self, remote_from_bytes: u64) -> bool {
+        self.can_be_remote && (1..=self.total_bytes()).contains(&remote_from_bytes)
     }
 }
 

@@ -124,6 +124,8 @@ features! {
     LargeBatches = 16, "a batch of more than 16 MiB";
     Adoption = 16, "taking over the disks of a former cluster";
     NamedGroups = 16, "naming the groups of a topic";
+    FreshStore = 16, "starting the object store afresh";
+    KeptExpired = 16, "keeping expired records in a recovery";
     CreationDefaults = 16, "a default for the creation of topics by Kafka clients";
 }
 

@@ -154,6 +154,7 @@ pub fn cut_registration(mut request: v1::RegisterRequest) -> Vec<v1::RegisterReq
     // Other messages bring these figures. With them, a registration that an earlier controller takes whole could need parts.
     for replica in &mut request.replicas {
         (replica.freeable_bytes, replica.known_epoch, replica.area_bytes) = (0, 0, 0);
+        replica.first_appended_ms = None;
     }
     if request.encoded_len() <= WHOLE_BYTES_MAX {
         return vec![request];
@@ -239,6 +240,7 @@ mod tests {
             freeable_bytes: u64::MAX,
             known_epoch: u32::MAX,
             area_bytes: u64::MAX,
+            first_appended_ms: Some(u64::MAX),
             topic_id: vec![1; 16].into(),
             partition: u32::MAX,
             last_epoch: u32::MAX,

@@ -230,8 +230,8 @@ mod long_seeds {
     #[test]
     fn a_program_skips_no_record_after_any_kind_of_disaster() {
         let mut kinds = vec!["takes the only disk", "too little room", "living original", "loses its node"];
-        // The first three seeds are enough, unless their draws change.
-        for seed in [2, 7, 8].into_iter().chain(9..30) {
+        kinds.extend(["takes only the bucket", "the disk and the bucket", "read: AtLimit", "read: Purge"]);
+        for seed in 1..60 {
             let lines = whole_with(seed, &Features::of([Feature::Disaster])).lines;
             kinds.retain(|kind| !lines.iter().any(|line| line.contains(kind)));
             if kinds.is_empty() {

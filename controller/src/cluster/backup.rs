@@ -28,6 +28,15 @@ pub fn is_unused(state: &ClusterState) -> bool {
     state.topics.values().all(|topic| is_internal(&topic.name))
 }
 
+/// True if the store has answered that it lacks its marker, and no live node can use it.
+pub fn has_lost_store(state: &ClusterState) -> bool {
+    let Some(fault) = state.object_store.as_ref().and_then(|store| store.fault.as_ref()) else {
+        return false;
+    };
+    let mut live = state.spus.keys().filter(|spu| state.spus().state(**spu).is_live());
+    fault.kind() == v1::StoreFaultKind::NoMarker && live.all(|spu| fault.spu_ids.contains(&spu.0))
+}
+
 /// Notes that a partition may have lost committed changes. An offset store then takes its groups from the back-up.
 pub(super) fn doubt_groups(state: &mut ClusterState, id: PartitionId) {
     let is_offset_store = state.topic(id.topic_id).is_some_and(|topic| topic.name == OFFSETS_TOPIC);
@@ -49,6 +58,9 @@ pub(super) fn apply(applying: &mut Applying<'_>, entry: &v1::BackupEntry) -> Res
     match entry.step.as_ref().ok_or(Mismatch::Malformed)? {
         Step::Configure(wanted) => {
             expect(store.recovering_from.is_empty(), Mismatch::OtherState)?;
+            if wanted.starts_afresh {
+                start_afresh(applying, &mut store)?;
+            }
             store.spills = wanted.spills.unwrap_or(store.spills);
             if let Some(interval_ms) = wanted.backup_interval_ms {
                 let before = store.backup.unwrap_or(begun(interval_ms, applying.time_ms));
@@ -107,6 +119,28 @@ pub(super) fn apply(applying: &mut Applying<'_>, entry: &v1::BackupEntry) -> Res
     Ok(Effect::Done)
 }
 
+/// Forgets the marker and all objects. The nodes then write a new marker, and the leaders upload what their disks have.
+fn start_afresh(applying: &mut Applying<'_>, store: &mut v1::ObjectStoreInfo) -> Result<(), Mismatch> {
+    expect(has_lost_store(applying.state), Mismatch::OtherState)?;
+    store.marker.clear();
+    store.fault.iter_mut().for_each(|fault| fault.set_kind(v1::StoreFaultKind::Unspecified));
+    store.backup = store.backup.map(|backup| begun(backup.interval_ms, applying.time_ms));
+    store.emptied_stores.clear();
+    for (id, topic) in &mut applying.state.topics {
+        for log in Arc::make_mut(topic).partitions.iter_mut().filter_map(|it| it.remote.as_deref_mut()) {
+            let v1::RemoteLog { start, version, recovered_epoch, .. } = *log;
+            *log = v1::RemoteLog {
+                start,
+                version: version.saturating_add(1),
+                recovered_epoch,
+                ..Default::default()
+            };
+            applying.touched.topics.insert(*id);
+        }
+    }
+    Ok(())
+}
+
 fn note_saved(store: &mut v1::ObjectStoreInfo, complete_ms: u64, records_ms: u64) -> Result<(), Mismatch> {
     // An emptied offset store needs the groups that belong to the records from before its loss.
     expect(store.emptied_stores.is_empty(), Mismatch::OtherState)?;
@@ -154,6 +188,7 @@ fn begin(
     }
     store.recovering_from = start.folder.clone();
     store.remote_from_bytes = start.remote_from_bytes;
+    store.keeps_expired_at_ms = start.keeps_expired_at_ms;
     store.backup = (catalog.interval_ms > 0).then_some(v1::BackupState {
         complete_ms: catalog.complete_ms,
         records_ms: catalog.records_ms,

@@ -59,7 +59,7 @@ mod volume_removal;
 
 pub use alerts::ClusterAlerts;
 pub use apply::{Applied, Effect, Outcome, Touched};
-pub use backup::{is_unused, may_recover};
+pub use backup::{has_lost_store, is_unused, may_recover};
 pub use controllers::{CONTROLLERS_MAX, Controllers};
 pub use event_log::{DroppedEvents, EVENTS_MAX, EventLog};
 pub use expectation::Mismatch;

@@ -88,17 +88,23 @@ fn next_store(
         Some(v1::ObjectStoreInfo { url, marker, is_read_only, awaits_recovery, ..Default::default() })
     };
     let mut store = state.object_store.clone().or_else(offered)?;
+    if store.marker.is_empty() {
+        store.marker = request.store.as_ref().map(|offer| offer.marker.clone()).unwrap_or_default();
+    }
     let next_generation = store.claim.unwrap_or_default().generation.checked_add(1);
     let claim = request.claim.filter(|claim| Some(claim.generation) == next_generation);
     store.claim = claim.or(store.claim);
     let Some(failure) = &request.failure else { return Some(store) };
     let (first_spu_id, reason) = (request.spu_id, failure.clone());
-    let new = v1::ObjectStoreFault { spu_ids: Vec::new(), first_spu_id, reason, since_index, since_ms };
+    let new = v1::ObjectStoreFault { first_spu_id, reason, since_index, since_ms, ..Default::default() };
     let mut fault = store.fault.take().unwrap_or(new);
     // A node that is offline can't report that the store works again.
     fault.spu_ids.retain(|spu| *spu != request.spu_id && state.spus().state(SpuId(*spu)).is_live());
     fault.spu_ids.extend((!failure.is_empty()).then_some(request.spu_id));
     fault.spu_ids.sort_unstable();
+    if fault.spu_ids.first() == Some(&request.spu_id) {
+        fault.kind = request.fault_kind;
+    }
     store.fault = Some(fault).filter(|fault| !fault.spu_ids.is_empty());
     Some(store)
 }

@@ -2,6 +2,7 @@
 //!
 //! Nodes with room come first. If there are too few, the remaining replicas go to the other nodes that serve, and wait there.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use plimsoll_proto::ids::{PartitionId, TopicId};
@@ -24,18 +25,42 @@ pub fn assign(
     config: &v1::TopicConfig,
     partitions: u32,
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
-    let wanted = config.replicas;
-    let size = layout.size_of_new(config);
+    let empty = vec![(*config, 0); saturate::<usize>(partitions)];
+    assign_sized(layout, &empty).map(|assigned| assigned.partitions)
+}
+
+/// The places of new partitions.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Assigned {
+    /// In the order of the request.
+    pub partitions: Vec<v1::PartitionPlacement>,
+    /// False if a replica is on a volume without room for it.
+    pub fits: bool,
+}
+
+/// As [`assign`], for partitions of any topics, each with the bytes that it begins with. The largest one is placed first.
+///
+/// # Errors
+/// As [`assign`].
+pub fn assign_sized(layout: Layout, partitions: &[(v1::TopicConfig, u64)]) -> Result<Assigned, NoPlacement> {
     let can_lead = layout.volumes().iter().any(|volume| can_lead(volume.readiness));
     let available = if can_lead { nodes(&layout) } else { 0 };
-    if available < wanted || wanted == 0 {
+    let mut replicas = partitions.iter().map(|(config, _)| config.replicas);
+    if let Some(wanted) = replicas.find(|wanted| !(1..=available).contains(wanted)) {
         return Err(NoPlacement { wanted, available, excluded: layout.excluded });
     }
     let mut draft = Draft::of(layout);
-    let mut place_one = |_| {
-        let mut chosen = Vec::new();
-        for _ in 0..wanted {
-            add(&mut draft, &mut chosen, size, |_| true);
+    let mut assigned =
+        Assigned { partitions: vec![v1::PartitionPlacement::default(); partitions.len()], fits: true };
+    let mut by_size: Vec<_> = partitions.iter().zip(&mut assigned.partitions).collect();
+    by_size.sort_by_key(|((_, bytes), _)| Reverse(*bytes));
+    for ((config, bytes), place) in by_size {
+        let (size, mut chosen) = (draft.layout.size_of_new(config).holding(*bytes), Vec::new());
+        for _ in 0..config.replicas {
+            if !add(&mut draft, &mut chosen, size, |volume| *bytes == 0 || volume.has_room(*bytes)) {
+                assigned.fits = false;
+                add(&mut draft, &mut chosen, size, |_| true);
+            }
         }
         // A leadership costs processor time and network, not disk space. So leaderships are spread by the number of replicas.
         chosen.sort_by_key(|index| {
@@ -46,9 +71,9 @@ pub fn assign(
         if let Some(leader) = chosen.first() {
             draft.layout[*leader].leaders += 1;
         }
-        placement(&draft, &chosen)
-    };
-    Ok((0..partitions).map(&mut place_one).collect())
+        *place = placement(&draft, &chosen);
+    }
+    Ok(assigned)
 }
 
 /// Places new partitions on chosen nodes, each replica on the best volume of its node.

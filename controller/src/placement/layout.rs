@@ -146,6 +146,27 @@ impl Layout {
         layout
     }
 
+    /// Takes the room that the replicas will need for the records of the back-up which they lack.
+    pub fn with_downloads(mut self, state: &ClusterState) -> Self {
+        for (id, _, partition) in state.partitions().filter(|(_, topic, _)| !topic.config.remote_storage) {
+            let bytes = partition.remote.as_ref().map_or(0, |copy| copy.bytes);
+            for replica in self.partition(id).map(|placed| placed.replicas.clone()).unwrap_or_default() {
+                let room = &mut self[replica.volume].room;
+                *room = room.saturating_sub(bytes.saturating_sub(replica.bytes));
+            }
+        }
+        self
+    }
+
+    /// The bytes that new replicas may take on all volumes together.
+    pub fn room_bytes(&self) -> u64 {
+        self.volumes
+            .iter()
+            .filter(|volume| volume.has_room(0))
+            .map(|volume| volume.room)
+            .fold(0, u64::saturating_add)
+    }
+
     /// Counts a partition on its volumes.
     fn place(
         &mut self,

@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 use plimsoll_proto::ids::{SpuId, VolumeId};
 use plimsoll_proto::v1;
 
-pub use copies::{additions, additions_with_room, assign, assign_to, assignable};
+pub use copies::{Assigned, additions, additions_with_room, assign, assign_sized, assign_to, assignable};
 pub use draft::{Plan, Shortfall, Step, StepAim};
 pub use layout::{Layout, load};
 pub use outlook::{outlook_of, preview_drain};

@@ -267,6 +267,12 @@ pub(super) struct ReplicaSize {
 }
 
 impl ReplicaSize {
+    /// The size of a new replica that begins with these bytes.
+    pub(super) fn holding(self, bytes: u64) -> Self {
+        let bytes = bytes.min(BYTES_MAX);
+        Self { bytes, expected: self.expected.max(bytes), ..self }
+    }
+
     /// The bytes that no pressure frees.
     fn held(self) -> u64 {
         self.bytes.saturating_sub(self.freeable)

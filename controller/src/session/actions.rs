@@ -42,7 +42,11 @@ impl Requester {
             Change::ChangeQuotas(list) => event("quotas_changed", list.quotas.iter().map(quota).collect()),
             Change::ChangeSettings(changes) => event("settings_changed", settings(changes)),
             Change::ChangeBackup(v1::BackupEntry { step: Some(Step::Configure(it)) }) => {
-                let parts = [given("spill", it.spills), given("backup_interval_ms", it.backup_interval_ms)];
+                let parts = [
+                    given("spill", it.spills),
+                    given("backup_interval_ms", it.backup_interval_ms),
+                    given("start_afresh", it.starts_afresh.then_some(true)),
+                ];
                 event("settings_changed", parts.into_iter().flatten().collect())
             }
             Change::SetMaintenance(set) => {

@@ -108,6 +108,7 @@ impl FormerLogs {
                 config: Some(config),
                 partitions: partitions.keys().copied().collect(),
                 bytes: partitions.values().filter_map(largest).sum(),
+                first_appended_ms: reports().filter_map(|report| report.first_appended_ms).min(),
             });
         }
         found.sort_by_key(|topic| topic.name == OFFSETS_TOPIC);

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use plimsoll_proto::backup::{INTERVAL_MS, add_leadership};
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::v1::change_backup_request::Step as Asked;
@@ -13,7 +14,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, backup_entry::Step, entry::Change};
 use super::adoption::FormerLogs;
 use super::shared::Shared;
 use super::{answer, recovery, request};
-use crate::cluster::{ClusterState, object_store};
+use crate::cluster::{ClusterState, has_lost_store, object_store};
 
 /// The last report of each node. It stays true for as long as the node leads the same partitions. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -66,15 +67,18 @@ pub(super) async fn configure(
 ) -> Result<v1::ConfigureObjectStoreResponse, ErrorDetail> {
     let state = &shared.current().await?.state;
     let unchanged = v1::ConfigureObjectStoreResponse { version: state.version().0 };
-    if request.spills.is_none() && request.backup_interval_ms.is_none() {
+    if request.spills.is_none() && request.backup_interval_ms.is_none() && !request.starts_afresh {
         return Ok(unchanged);
     }
     if request.backup_interval_ms.is_some_and(|ms| ms > 0 && !INTERVAL_MS.contains(&ms)) {
         return Err(answer::invalid("the interval of the back-up must be 5 seconds to 7 days"));
     }
     super::remote::allow(shared, &v1::TopicConfig { remote_storage: true, ..Default::default() }).await?;
-    if request.backup_interval_ms > Some(0) && object_store(state).is_some_and(|store| store.backup.is_none())
-    {
+    if request.starts_afresh {
+        state.feature_level().require(Feature::FreshStore).map_err(|detail| *detail)?;
+    }
+    let has_no_backup = object_store(state).is_some_and(|store| store.backup.is_none());
+    if request.starts_afresh || (request.backup_interval_ms > Some(0) && has_no_backup) {
         require_cluster_time(shared)?;
     }
     match object_store(state) {
@@ -82,6 +86,10 @@ pub(super) async fn configure(
         Some(store) if store.is_recovering() => {
             Err(answer::invalid("a recovery has not ended; see `plimsoll cluster health`"))
         }
+        _ if request.starts_afresh && !has_lost_store(state) => Err(answer::invalid(
+            "the store is not known to be lost: every running storage node must reach it, and find no marker there; \
+             create the bucket or the directory again, empty, and see `plimsoll doctor`",
+        )),
         _ if request.dry_run => Ok(unchanged),
         _ => Ok(v1::ConfigureObjectStoreResponse {
             version: shared.change(entry(Step::Configure(request))).await?.0,
@@ -113,9 +121,19 @@ pub(super) async fn change(
         Asked::Refilled(refilled) => Some(entry(Step::Refilled(refilled))),
         Asked::Check(start) => {
             recovery::check(shared, &view, &start).await?;
-            let room = recovery::room(shared, &view.state)?;
-            answer.room_bytes = room.bytes();
-            answer.remote_from_bytes = room.remote_from_bytes(&start.downloads);
+            let layout = recovery::layout(shared, &view.state)?;
+            answer.room_bytes = layout.room_bytes();
+            answer.remote_from_bytes = recovery::remote_from_bytes(&layout, &view.state, &start.downloads)?;
+            None
+        }
+        Asked::Place(start) => {
+            let layout = recovery::layout(shared, &view.state)?;
+            let placed = recovery::place(&layout, &view.state, &start.downloads, 0)?.partitions;
+            let info = |it: v1::PartitionPlacement| v1::PartitionInfo {
+                replicas: it.replicas,
+                ..Default::default()
+            };
+            answer.placed = placed.into_iter().map(info).collect();
             None
         }
         Asked::Begin(start) => require_cluster_time(shared).map(|()| Some(entry(Step::Begin(start))))?,

@@ -55,7 +55,6 @@ mod propagation;
 mod quotas;
 mod reach;
 mod recovery;
-mod recovery_room;
 mod remote;
 mod removal;
 mod replan;

@@ -7,10 +7,10 @@ use plimsoll_proto::remote::MANIFEST_NAME_BYTES_MAX;
 use plimsoll_proto::v1::{self, ErrorDetail};
 
 use super::adoption::FormerLogs;
-use super::recovery_room::Room;
 use super::shared::Shared;
 use super::{access, answer, request, topics};
 use crate::cluster::{ClusterState, SpuState, is_unused, may_recover, object_store};
+use crate::placement::{self, Assigned, Layout};
 use crate::raft_runtime::View;
 
 /// Finds the reasons against a recovery before it fences the old cluster.
@@ -46,24 +46,63 @@ pub(super) async fn check(
     Err(answer::invalid(why))
 }
 
-/// The room of the nodes that are online. Fails until each has reported.
-pub(super) fn room(shared: &Shared, state: &ClusterState) -> Result<Room, ErrorDetail> {
+/// The volumes, without the room that recovered topics will download into. Fails until each node that is online has reported.
+pub(super) fn layout(shared: &Shared, state: &ClusterState) -> Result<Layout, ErrorDetail> {
     let facts = shared.facts.volumes(shared.host.clock.now().saturating_sub(shared.settings.facts_fresh));
     let online = state.spus().iter().filter(|(_, spu)| spu.state == SpuState::Online);
-    let mut volumes = Vec::new();
     for (spu, volume) in online.flat_map(|(id, spu)| spu.volumes.keys().map(|volume| (*id, *volume))) {
-        if state.spus().is_writable(spu, volume) {
-            let silent = || {
-                ErrorDetail::not_written(
-                    v1::Reason::NoPlacement,
-                    format!("storage node {spu} has not reported its free space"),
-                )
-            };
-            let facts = facts.get(&(spu, volume)).filter(|facts| !facts.unknown).ok_or_else(silent)?;
-            volumes.push((spu, facts.free_bytes.saturating_sub(facts.throttle_enter_bytes)));
+        if state.spus().is_writable(spu, volume)
+            && facts.get(&(spu, volume)).is_none_or(|facts| facts.unknown)
+        {
+            let why = format!("storage node {spu} has not reported its free space");
+            return Err(ErrorDetail::not_written(v1::Reason::NoPlacement, why));
         }
     }
-    Ok(Room::of(volumes))
+    Ok(shared.layout(state).with_downloads(state))
+}
+
+/// Places the topics of a back-up. The check and the recovery itself both ask this function.
+pub(super) fn place(
+    layout: &Layout,
+    state: &ClusterState,
+    topics: &[v1::TopicDownload],
+    remote_from_bytes: u64,
+) -> Result<Assigned, ErrorDetail> {
+    let mut partitions = Vec::new();
+    for topic in topics {
+        let (config, is_remote) =
+            (recovered_config(state, topic.config), topic.becomes_remote(remote_from_bytes));
+        partitions.extend(topic.bytes.iter().map(|bytes| (config, if is_remote { 0 } else { *bytes })));
+    }
+    placement::assign_sized(layout.clone(), &partitions)
+        .map_err(|error| ErrorDetail::not_written(v1::Reason::NoPlacement, error.to_string()))
+}
+
+/// The size from which on topics need remote storage. 0 if all fit, and `None` if remote storage is not enough.
+pub(super) fn remote_from_bytes(
+    layout: &Layout,
+    state: &ClusterState,
+    topics: &[v1::TopicDownload],
+) -> Result<Option<u64>, ErrorDetail> {
+    if place(layout, state, topics, 0)?.fits {
+        return Ok(Some(0));
+    }
+    let mut sizes: Vec<u64> =
+        topics.iter().map(v1::TopicDownload::total_bytes).filter(|bytes| *bytes > 0).collect();
+    sizes.sort_unstable();
+    let enough =
+        sizes.partition_point(|from| place(layout, state, topics, *from).is_ok_and(|placed| placed.fits));
+    Ok(sizes[..enough].last().copied())
+}
+
+fn recovered_config(state: &ClusterState, saved: Option<v1::TopicConfig>) -> v1::TopicConfig {
+    let mut config = plimsoll_proto::settings::flush::stored(saved.unwrap_or_default());
+    if object_store(state).is_some_and(|store| store.is_read_only) {
+        // One machine is enough for a rehearsal.
+        config.replicas = config.replicas.min(state.members());
+        config.min_in_sync = config.min_in_sync.min(config.replicas);
+    }
+    config
 }
 
 /// Refuses a change of a topic during a recovery. The back-up or the disks may have that name.
@@ -103,17 +142,12 @@ pub(super) fn topic(
     if state.topic(request::topic_id(&topic.topic_id)?).is_some() {
         return Ok(None);
     }
-    let store = object_store(state).filter(|store| !store.recovering_from.is_empty());
-    if store.is_none() && !state.is_adopting() {
+    if object_store(state).is_none_or(|store| store.recovering_from.is_empty()) && !state.is_adopting() {
         return Err(answer::invalid("no recovery has begun"));
     }
-    let mut config = plimsoll_proto::settings::flush::stored(topic.config.unwrap_or_default());
-    if store.is_some_and(|store| store.is_read_only) {
-        // One machine is enough for a rehearsal.
-        config.replicas = config.replicas.min(state.members());
-        config.min_in_sync = config.min_in_sync.min(config.replicas);
-    }
+    let config = recovered_config(state, topic.config);
     plimsoll_proto::topic::check(&config).map_err(|error| answer::invalid(error.to_string()))?;
+    let placed: Vec<_> = topic.partitions.iter().map(|info| info.replicas.clone()).collect();
     let logs = topic.partitions.into_iter().filter_map(|partition| Some(*partition.remote?));
     let recovered: Vec<_> = logs.filter(|log| log.manifest.len() <= MANIFEST_NAME_BYTES_MAX).collect();
     if u32::try_from(recovered.len()) != Ok(config.partitions) {
@@ -132,6 +166,10 @@ pub(super) fn topic(
     // Full disks get no new replica, but they keep their logs.
     if !former.covers(&entry) {
         entry.partitions = topics::place(shared, state, &config, config.partitions, &[])?;
+    }
+    // A partition that downloads its records has its place from `place`.
+    for (partition, replicas) in entry.partitions.iter_mut().zip(placed).filter(|(_, it)| !it.is_empty()) {
+        partition.replicas = replicas;
     }
     if state.is_adopting() {
         former.keep_in_place(&mut entry)?;

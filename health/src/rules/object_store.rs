@@ -74,7 +74,7 @@ pub(super) fn look_at_content(picture: &Picture<'_>, found: &mut Occurrences) {
     let Some(store) = &picture.status.object_store else { return };
     let (detail, since_ms) = match store.backup {
         Some(backup) if backup.behind_index > 0 => {
-            (words::stated(&words::backup_age(backup.complete_ms, picture.now_ms)), backup.behind_ms)
+            (words::stated(&words::backup_state(store, picture.now_ms)), backup.behind_ms)
         }
         Some(_) | None => return,
     };

@@ -53,6 +53,7 @@ pub use description::{ClassicGroup, ClassicGroupMember, ConsumerGroup, ConsumerG
 pub(crate) use floors::floors_of;
 pub use groups::{GroupError, Groups, KAFKA_EPOCH_ZERO};
 pub use kafka_groups::KafkaMember;
+pub(crate) use named::starts;
 pub use participant::Committer;
 pub(crate) use participant::GroupParticipant;
 pub use plimsoll_storage::offsets::{GroupOffsets, OffsetValue};

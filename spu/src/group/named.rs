@@ -39,7 +39,7 @@ pub(super) fn partitions_of(image: &MetadataImage, group: &str) -> Vec<Partition
 }
 
 /// The start of each partition as a commit. `None` where the leader does not answer.
-pub(super) async fn starts(
+pub(crate) async fn starts(
     node: &NodeHandle,
     peers: &Peers,
     partitions: Vec<PartitionId>,

@@ -58,6 +58,6 @@ pub(crate) use request::{CopyRead, Ending, RefillStep, Unmarked};
 pub use shared::cluster_time::TimeHeard;
 pub use shared::floors::GroupFloors;
 pub use shared::missing::MissingVolume;
-pub(crate) use shared::remote::RecoveryCall;
+pub(crate) use shared::remote::{DueUpload, RecoveryCall};
 pub use worker::repair::scrubber::ScrubSettings;
 pub use worker::start::VolumeOpened;

@@ -20,9 +20,18 @@ pub(super) struct GroupsVersion {
     pub(super) newest_ms: u64,
 }
 
+#[derive(Clone, Copy, Default)]
+struct LogTimes {
+    /// The store has its records from before this time, unless they were deleted.
+    complete_ms: u64,
+    /// Until this time it has deleted records that a round was about to upload. Their consumers may have been done with them only
+    /// then, so the back-up needs the records of all topics up to this time.
+    overtaken_ms: u64,
+}
+
 #[derive(Default)]
 struct Times {
-    logs: BTreeMap<PartitionId, u64>,
+    logs: BTreeMap<PartitionId, LogTimes>,
     /// The oldest version comes first.
     groups: BTreeMap<PartitionId, VecDeque<GroupsVersion>>,
 }
@@ -39,7 +48,12 @@ impl Ages {
     }
 
     pub(super) fn note_log(&self, partition: PartitionId, complete_ms: u64) {
-        self.lock().logs.insert(partition, complete_ms);
+        self.lock().logs.entry(partition).or_default().complete_ms = complete_ms;
+    }
+
+    /// A deletion has overtaken the upload of a round.
+    pub(super) fn note_overtaken(&self, partition: PartitionId, now_ms: u64) {
+        self.lock().logs.entry(partition).or_default().overtaken_ms = now_ms;
     }
 
     pub(super) fn note_groups(&self, partition: PartitionId, version: GroupsVersion) {
@@ -81,9 +95,9 @@ impl Ages {
                     .rfind(|version| version.newest_ms <= records_ms)
                     .map_or(0, |version| version.complete_ms)
             } else {
-                let complete_ms = times.logs.get(partition).copied().unwrap_or(0);
-                progress.records_ms = progress.records_ms.min(complete_ms);
-                complete_ms
+                let log = times.logs.get(partition).copied().unwrap_or_default();
+                progress.records_ms = progress.records_ms.min(log.complete_ms);
+                if log.overtaken_ms <= records_ms { log.complete_ms } else { 0 }
             };
             progress.complete_ms = progress.complete_ms.min(complete_ms);
             progress.leaderships = add_leadership(progress.leaderships, *partition, *epoch);
@@ -114,5 +128,8 @@ mod tests {
         let report = |records_ms| ages.progress(&led, Some(store.topic_id), 99, records_ms);
         assert_eq!([11, 12, 31, 99].map(|records_ms| report(records_ms).complete_ms), [0, 10, 20, 40]);
         assert_eq!(report(0).records_ms, 90);
+
+        ages.note_overtaken(log, 50);
+        assert_eq!([49, 50].map(|records_ms| report(records_ms).complete_ms), [0, 40]);
     }
 }

@@ -77,13 +77,25 @@ async fn save_log(led: &LedPartition, ages: &Ages) -> Option<u64> {
         let local = led.state().await?;
         let copy_end = local.remote.covered_to().get();
         let end = ends.high_watermark.max(led.whole_at(copy_end));
-        led.back_up(ends.log_start..end);
+        led.upload_to(end);
+        if copy_end < end && local.start > copy_end.max(ends.log_start) && !deletes_unread(led) {
+            ages.note_overtaken(partition, node.cluster_ms()?);
+        }
         if copy_end.max(local.start) >= end {
             ages.note_log(partition, now_ms);
             return Some(now_ms);
         }
         node.clock().sleep(LOOK_AGAIN).await;
     }
+}
+
+/// True if the topic deletes records without regard to its groups. A flood of it must not hold up the back-up of all others.
+fn deletes_unread(led: &LedPartition) -> bool {
+    let config = led.node.metadata().topics.get(&led.partition.topic_id).and_then(|topic| topic.config);
+    config.is_some_and(|config| {
+        let has_size_limit = config.retention_bytes > 0 || config.retention_topic_bytes > 0;
+        (has_size_limit && !config.keeps_unread) || config.on_pressure() == v1::OnPressure::TrimPastGroups
+    })
 }
 
 /// As [`save_log`], for an offset store. `has_begun` is true once the store is known to have a version.

@@ -16,7 +16,7 @@ use plimsoll_tier::{Sweeper, Tier};
 use super::ages::Ages;
 use super::backup::SLEEP_MAX;
 use super::reports::Reports;
-use super::{acts_for_cluster, leaders};
+use super::{acts_for_cluster, leaders, marker_of};
 
 const REPORTS_AN_INTERVAL: u32 = 20;
 const CATALOGS_AN_INTERVAL: u32 = 4;
@@ -40,8 +40,13 @@ enum Duty {
 pub(super) async fn run(reports: Reports, tier: Arc<Tier>, ages: Ages) {
     let mut images = reports.images.clone();
     loop {
-        let present = duty(&reports, &images.borrow_and_update());
-        let changed = async { images.wait_for(|image| duty(&reports, image) != present).await.is_ok() };
+        let image = images.borrow_and_update().clone();
+        let present = duty(&reports, &image);
+        // A catalog from before a fresh start must not reach the new store.
+        let marker = marker_of(&image).to_owned();
+        drop(image);
+        let is_over = |now: &Arc<MetadataImage>| duty(&reports, now) != present || marker_of(now) != marker;
+        let changed = async { images.wait_for(is_over).await.is_ok() };
         let goes_on = tokio::select! {
             biased;
             goes_on = changed => goes_on,

@@ -1,5 +1,6 @@
 //! Gives the offset stores that this node leads the groups of the back-up, after a recovery or a loss of their disks.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{ClusterId, LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::queue::OffsetMetadata as _;
-use plimsoll_proto::remote::own_folder;
+use plimsoll_proto::remote::{NOTHING, own_folder};
 use plimsoll_proto::v1::{self, ErrorDetail, change_backup_request::Step};
 use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetValue};
 use plimsoll_tier::Tier;
 
 use super::reports::Reports;
-use crate::group::QUEUE_OWNER_EPOCH;
+use crate::calls::Peers;
+use crate::group::{QUEUE_OWNER_EPOCH, starts};
 use crate::runtime::{LedOffsets, lowered_to};
 
 const STORE_MAX: Duration = Duration::from_secs(10);
@@ -90,9 +92,17 @@ async fn refill(
 ) -> Result<(), ErrorDetail> {
     let (node, image) = (&reports.node, reports.image());
     let stored = node.offsets().share_offsets(led, STORE_MAX).await?;
+    let partitions: BTreeSet<_> =
+        groups.iter().flat_map(|group| &group.offsets).filter_map(partition_of).collect();
+    // A log that has survived may start behind its copy. A log that does not answer starts with its copy, after its refill.
+    let answers =
+        starts(node, &Peers::new(reports.host.clone(), node.clone()), Vec::from_iter(partitions)).await;
+    let starts: BTreeMap<_, _> =
+        answers.iter().flatten().filter_map(|start| Some((partition_of(start)?, start.offset))).collect();
     let mut commits: Vec<Vec<Change>> = Vec::new();
     for group in groups {
-        let changes = missing(&image, group, stored.get(&group.group).map(Arc::as_ref), node.noted_ms());
+        let changes =
+            missing(&image, &starts, group, stored.get(&group.group).map(Arc::as_ref), node.noted_ms());
         commits.extend(changes.chunks(OFFSETS_A_COMMIT).map(<[Change]>::to_vec));
     }
     let commit = |changes| node.offsets().store_offsets(led, changes, STORE_MAX);
@@ -105,20 +115,26 @@ async fn refill(
     reports.change_backup(Step::Refilled(refilled)).await.map(drop)
 }
 
-/// The offsets of the back-up that a group lacks, but none beyond the end of the records there.
+fn partition_of(offset: &v1::CommittedOffset) -> Option<PartitionId> {
+    Some(PartitionId { topic_id: TopicId::from_slice(&offset.topic_id).ok()?, index: offset.partition })
+}
+
+/// The offsets of the back-up that a group lacks, each within its log. Outside of it, a consumer may jump to the end.
 fn missing(
     image: &MetadataImage,
+    starts: &BTreeMap<PartitionId, u64>,
     saved: &v1::CommitOffsetsRequest,
     stored: Option<&GroupOffsets>,
     now_ms: u64,
 ) -> Vec<Change> {
     let change = |offset: &v1::CommittedOffset| {
-        let partition =
-            PartitionId { topic_id: TopicId::from_slice(&offset.topic_id).ok()?, index: offset.partition };
-        let end = image.partition(&partition)?.remote.as_ref().map_or(Offset::ZERO, |log| log.covered_to());
+        let partition = partition_of(offset)?;
+        let log = image.partition(&partition)?.remote.as_deref().unwrap_or(&NOTHING);
         let is_queue = offset.is_queue();
+        // The state of a queue counts from its offset, and its leader skips deleted records by itself.
+        let start = if is_queue { 0 } else { log.start.max(starts.get(&partition).copied().unwrap_or(0)) };
         let value = OffsetValue {
-            offset: Offset::new(offset.offset).ok()?,
+            offset: Offset::new(offset.offset.max(start)).ok()?,
             leader_epoch: LeaderEpoch(0),
             owner_epoch: if is_queue { QUEUE_OWNER_EPOCH } else { 0 },
             committed_ms: now_ms,
@@ -127,7 +143,7 @@ fn missing(
         let is_taken = |stored: &GroupOffsets| {
             stored.offsets.contains_key(&partition) || (stored.has_offsets() && stored.is_queue() != is_queue)
         };
-        let value = Some(lowered_to(&value, end).unwrap_or(value));
+        let value = Some(lowered_to(&value, log.covered_to().max(Offset::new(start).ok()?)).unwrap_or(value));
         (!stored.is_some_and(is_taken)).then(|| Change::Offset {
             group: saved.group.clone(),
             partition,

@@ -11,11 +11,13 @@ use plimsoll_tier::Tier;
 use tokio::sync::mpsc;
 
 use super::ages::Ages;
-use super::{Images, backup, refill};
-use crate::runtime::{LedPartition, NodeHandle};
+use super::{Images, backup, marker_of, refill};
+use crate::runtime::{DueUpload, LedPartition, NodeHandle};
 
 struct Running {
     led: Arc<LedPartition>,
+    /// The work begins anew when the store starts afresh.
+    marker: String,
     _task: Task,
     backup: Option<Task>,
 }
@@ -24,7 +26,7 @@ pub(super) async fn run(
     node: NodeHandle,
     tier: Arc<Tier>,
     mut images: Images,
-    mut due: mpsc::Receiver<PartitionId>,
+    mut due: mpsc::Receiver<DueUpload>,
     ages: Ages,
 ) {
     let mut running: BTreeMap<PartitionId, Running> = BTreeMap::new();
@@ -36,7 +38,7 @@ pub(super) async fn run(
                 let image = images.borrow_and_update().clone();
                 follow(&mut running, &image, &node, &tier, &ages);
             }
-            Some(partition) = due.recv() => running.get(&partition).into_iter().for_each(|it| it.led.wake()),
+            Some((partition, end)) = due.recv() => running.get(&partition).into_iter().for_each(|it| it.led.upload_to(end)),
             else => return,
         }
     }
@@ -57,14 +59,16 @@ fn follow(
     if !shows_run(image, node.identity()) {
         wanted.clear();
     }
-    running.retain(|partition, it| wanted.get(partition) == Some(&it.led.epoch));
+    let marker = marker_of(image);
+    running.retain(|partition, it| wanted.get(partition) == Some(&it.led.epoch) && it.marker == marker);
     let (tasks, interval) =
         (&node.host().tasks, image.object_store.as_ref().and_then(|it| it.backs_up_within()));
     ages.retain(|partition| interval.is_some() && running.contains_key(partition));
     for (partition, epoch) in wanted {
         let running = running.entry(partition).or_insert_with(|| {
             let led = Arc::new(LedPartition::new(node.clone(), partition, epoch));
-            Running { _task: tasks.spawn("upload", work(tier.clone(), led.clone())), led, backup: None }
+            let task = tasks.spawn("upload", work(tier.clone(), led.clone()));
+            Running { led, marker: marker.to_owned(), _task: task, backup: None }
         });
         let start = || tasks.spawn("back-up", backup::run(tier.clone(), running.led.clone(), ages.clone()));
         let before = running.backup.take();

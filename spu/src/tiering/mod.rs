@@ -20,14 +20,14 @@ mod reports;
 use std::sync::Arc;
 
 use plimsoll_host::{Host, Task};
-use plimsoll_proto::ids::{PartitionId, SpuId};
+use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_tier::{Store, Tier};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::control::Controllers;
-use crate::runtime::{NodeHandle, RecoveryCall};
+use crate::runtime::{DueUpload, NodeHandle, RecoveryCall};
 use reports::Reports;
 
 type Images = watch::Receiver<Arc<MetadataImage>>;
@@ -36,7 +36,7 @@ type Images = watch::Receiver<Arc<MetadataImage>>;
 pub(crate) struct Prepared {
     node: NodeHandle,
     changes: mpsc::Receiver<v1::RemoteChange>,
-    due: mpsc::Receiver<PartitionId>,
+    due: mpsc::Receiver<DueUpload>,
     recoveries: mpsc::Receiver<RecoveryCall>,
     tier: Option<(Arc<Tier>, futures::future::BoxFuture<'static, ()>)>,
 }
@@ -96,4 +96,9 @@ fn acts_for_cluster(image: &MetadataImage, me: SpuId) -> bool {
     let first = image.spus.iter().find(|(_, spu)| spu.state() != v1::SpuState::Offline);
     first.is_some_and(|(id, _)| *id == me)
         && image.object_store.as_ref().is_some_and(|store| !store.is_read_only)
+}
+
+/// Changes when the store starts afresh.
+fn marker_of(image: &MetadataImage) -> &str {
+    image.object_store.as_ref().map_or("", |store| &store.marker)
 }

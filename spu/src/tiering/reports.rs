@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use plimsoll_host::Host;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::remote::CHANGES_MAX;
 use plimsoll_proto::v1::{self, ChangeRemoteRequest, SpuState};
@@ -52,39 +53,45 @@ impl Reports {
         }
     }
 
-    /// Records the store of this node as that of the cluster, unless it has one. Then watches its marker and its claims.
+    /// Watches the marker of the store and its claims. Writes a marker first, and again whenever the store starts afresh.
     async fn keep_verified(&self, tier: &Tier, mut images: Images) {
         let store = &tier.store;
         // Only the metadata tells whether the cluster has a store already.
         if images.wait_for(|image| image.version.0 > 0).await.is_err() {
             return;
         }
-        let mut offer = None;
         loop {
             let recorded = images.borrow_and_update().object_store.clone();
-            if let Some(recorded) = recorded {
-                store.follow(&recorded);
-                break;
-            }
-            let is_recorded = async { drop(images.wait_for(|image| image.object_store.is_some()).await) };
-            let offering = async {
-                if offer.is_none() {
-                    offer = Some(store.offer(self.node.cluster_id()).await);
-                }
-                self.send(ChangeRemoteRequest { store: offer.clone(), ..Default::default() }).await;
-                self.host.clock.sleep(LOOK_AGAIN).await;
+            recorded.iter().for_each(|recorded| store.follow(recorded));
+            let marker = recorded.as_ref().map(|it| &it.marker);
+            let is_other =
+                |image: &Arc<MetadataImage>| image.object_store.as_ref().map(|it| &it.marker) != marker;
+            let changed = async { images.wait_for(is_other).await.is_ok() };
+            let work = async {
+                let Some(recorded) = recorded.as_ref().filter(|it| !it.marker.is_empty()) else {
+                    return self.offer(store).await;
+                };
+                let claims = (!recorded.is_read_only).then(|| Box::pin(tier.claims.keep(self)));
+                futures::join!(store.watch(), OptionFuture::from(claims));
             };
-            tokio::select! {
+            let goes_on = tokio::select! {
                 biased;
-                () = is_recorded => {}
-                () = offering => {}
+                goes_on = changed => goes_on,
+                () = work => false,
+            };
+            if !goes_on {
+                return;
             }
         }
-        let only_reads = images.borrow().object_store.as_ref().is_some_and(|it| it.is_read_only);
-        futures::join!(
-            store.watch(),
-            OptionFuture::from((!only_reads).then(|| Box::pin(tier.claims.keep(self))))
-        );
+    }
+
+    /// Writes a marker, and asks the controllers to record it. Never returns.
+    async fn offer(&self, store: &Store) {
+        let offer = store.offer(self.node.cluster_id()).await;
+        loop {
+            self.send(ChangeRemoteRequest { store: Some(offer.clone()), ..Default::default() }).await;
+            self.host.clock.sleep(LOOK_AGAIN).await;
+        }
     }
 
     /// Keeps the workers, the log and the controllers informed.
@@ -106,9 +113,12 @@ impl Reports {
                 (None, None) | (Some(_), Some(_)) => {}
             }
             has_failed |= failure.is_some();
-            if (has_failed || self.host.clock.now() >= sure_at) && self.is_news(failure.is_some()) {
+            let may_tell_kind = self.image().feature_level.has(Feature::FreshStore);
+            let kind = store.filter(|_| may_tell_kind).map(Store::fault_kind).unwrap_or_default();
+            if (has_failed || self.host.clock.now() >= sure_at) && self.is_news(failure.is_some(), kind) {
                 self.send(ChangeRemoteRequest {
                     failure: Some(failure.unwrap_or_default()),
+                    fault_kind: kind.into(),
                     ..Default::default()
                 })
                 .await;
@@ -117,13 +127,16 @@ impl Reports {
     }
 
     /// True if the metadata is wrong about this node, or still names one that is offline.
-    fn is_news(&self, fails: bool) -> bool {
+    fn is_news(&self, fails: bool, kind: v1::StoreFaultKind) -> bool {
         let image = self.node.metadata();
         let Some(store) = &image.object_store else { return false };
         let named = store.fault.as_ref().map_or(&[][..], |fault| &fault.spu_ids);
         let is_live =
             |id: &u32| image.spus.values().any(|spu| spu.spu_id == *id && spu.state() != SpuState::Offline);
-        named.contains(&self.node.identity().0.0) != fails || !named.iter().all(is_live)
+        let me = self.node.identity().0.0;
+        let has_other_kind =
+            named.first() == Some(&me) && store.fault.as_ref().is_some_and(|it| it.kind() != kind);
+        named.contains(&me) != fails || has_other_kind || !named.iter().all(is_live)
     }
 
     /// Sends a step once. Returns when the metadata of this node shows it.

@@ -50,6 +50,10 @@ impl Bucket {
         self.objects.remove(name);
     }
 
+    pub(super) fn lose_all(&mut self) {
+        self.objects.clear();
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.objects.keys()
     }

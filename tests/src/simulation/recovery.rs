@@ -82,7 +82,10 @@ impl<'a> Recovery<'a> {
         let store = self.store.seen_by(1, host);
         store.forbid_changes();
         let new = Box::pin(SecondCluster::start(host, 7001, Some(store))).await?;
-        new.client.node(SpuId(1)).recover(RecoverRequest::default()).await?;
+        new.client
+            .node(SpuId(1))
+            .recover(RecoverRequest { deletes_expired: true, ..Default::default() })
+            .await?;
         let image = client.metadata();
         for topic in COMPARED.iter().filter_map(|name| image.topic_by_name(name)) {
             for partition in &topic.partitions {

@@ -119,3 +119,23 @@ pub(crate) async fn without_a_store_the_records_and_groups_come_back(_: Store) -
     assert_eq!(new.client.metadata().topic_by_name(&other).map(|topic| topic.partitions.len()), Some(3));
     says(&new.cluster, "topic create fresh", 0, "").await.map(drop)
 }
+
+pub(crate) async fn a_take_over_asks_before_retention_deletes_records_on_the_disks(
+    store: Store,
+) -> Result<()> {
+    let mut old = Rig::start(&store, 1, TopicConfig { retention_ms: 15_000, ..local(1) }).await?;
+    let has_catalog = || async {
+        ensure!(store.everything().await.iter().any(|name| name.contains("catalog/")));
+        Ok(())
+    };
+    eventually(PATIENCE, "a catalog", has_catalog).await?;
+    old.produce(0..300).await?;
+    old.cluster.controller(1).kill();
+
+    let new = adopting(&mut old, 1, &[1], &store.flags()).await?;
+    let dry_run = format!("{TAKE_OVER} --dry-run");
+    let refused = || says(&new, &dry_run, 1, "retention would delete records of t");
+    eventually(PATIENCE, "the records expire", refused).await?;
+    says(&new, &format!("{TAKE_OVER} --expired keep"), 0, "limits are removed from t").await?;
+    Rig::of(new, None).await?.has(0..300).await
+}

@@ -221,6 +221,104 @@ pub(crate) async fn too_little_room_is_told_and_remote_storage_is_the_way_out(st
         .map(drop)
 }
 
+/// Opens a transaction, which keeps later commits out of the back-up.
+async fn hold_backup(rig: &Rig) -> Result<impl Sized + use<>> {
+    is_complete(rig).await?;
+    rig.client.admin().create_topic("held", local(1)).await?;
+    let mut producer = rig.client.transactional_producer("open").timeout(5 * PATIENCE).build().await?;
+    producer.send("held", record(0)).await?;
+    producer.flush().await?;
+    until_health(&rig.cluster, "BACKUP_BEHIND").await?;
+    Ok(producer)
+}
+
+pub(crate) async fn a_copy_keeps_deleted_records_until_it_has_the_commits(store: Store) -> Result<()> {
+    let old = backed_up(&store, local(1)).await?;
+    old.produce(0..100).await?;
+    commit(&old, 10).await?;
+    is_complete(&old).await?;
+    old.client.admin().delete_records(old.partition, Offset::new(10)?).await?;
+    old.until("the copy follows", |old| old.log().start == 10).await?;
+    let _open = hold_backup(&old).await?;
+    old.produce(100..200).await?;
+    commit(&old, 150).await?;
+    old.client.admin().delete_records(old.partition, Offset::new(150)?).await?;
+    old.produce(200..210).await?;
+    old.until("the uploads", |old| old.log().end == 210).await?;
+    drop(old);
+
+    let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
+    says(&new, "cluster recover", 0, "1 groups").await?;
+    let new = Rig::of(new, None).await?;
+    assert_eq!(committed(&new).await?, Some(10));
+    new.has(10..210).await
+}
+
+pub(crate) async fn a_lost_bucket_starts_afresh_with_what_the_disks_have(store: Store) -> Result<()> {
+    let old = backed_up(&store, config(1)).await?;
+    old.client.admin().create_topic("plain", local(1)).await?;
+    old.client.producer("plain").build().await?.send(record(7)).await?.await?;
+    old.produce(0..100).await?;
+    commit(&old, 100).await?;
+    old.evicted(100).await?;
+    is_complete(&old).await?;
+    says(&old.cluster, "cluster object-store --start-afresh --force", 1, "not known to be lost").await?;
+
+    let bucket = Path::new(store.settings.url.trim_start_matches("file://"));
+    let marker = old.client.metadata().object_store.clone().context("a store")?.marker;
+    let lose = "mv \"$0\" \"$0.lost\"; mkdir -p \"$(dirname \"$1\")\"; touch \"$1\"";
+    shell(lose, &[bucket, &bucket.join(marker)])?;
+    old.says(&["cluster", "object-store"], "its content is not known").await?;
+    old.produce(100..200).await?;
+    old.says(&["cluster", "object-store", "--start-afresh", "--dry-run"], "offsets 0 to 99 of t/0").await?;
+    says(&old.cluster, "cluster object-store --start-afresh", 1, "--force accepts the loss").await?;
+    says(&old.cluster, "cluster object-store --start-afresh --force", 0, "offsets 0 to 99 of t/0").await?;
+    is_complete(&old).await?;
+    old.has(100..200).await?;
+    drop(old);
+
+    let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
+    says(&new, "cluster recover", 0, "2 topics, 1 groups").await?;
+    let new = Rig::of(new, None).await?;
+    assert_eq!(numbers(new.client.consumer("plain").start(StartAt::Earliest)).await?, [7]);
+    new.has(100..200).await
+}
+
+pub(crate) async fn a_recovery_asks_before_retention_deletes_its_records(store: Store) -> Result<()> {
+    let old = backed_up(&store, TopicConfig { retention_ms: 15_000, ..local(1) }).await?;
+    is_complete(&old).await?;
+    old.produce(0..100).await?;
+    is_complete(&old).await?;
+    drop(old);
+
+    let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
+    let refused = || says(&new, "cluster recover --dry-run", 1, "retention would delete records of t");
+    eventually(PATIENCE, "the records expire", refused).await?;
+    says(&new, "cluster recover", 1, "--expired keep").await?;
+    says(&new, "cluster recover --expired delete --dry-run", 0, "deletes the expired records of t").await?;
+    says(&new, "cluster recover --expired keep --wait", 0, "limits are removed from t").await?;
+    Rig::of(new, None).await?.has(0..100).await
+}
+
+pub(crate) async fn a_recovery_asks_before_a_size_limit_deletes_its_records(store: Store) -> Result<()> {
+    let old = backed_up(&store, TopicConfig { retention_bytes: 256 << 10, ..local(1) }).await?;
+    old.produce(0..100).await?;
+    commit(&old, 10).await?;
+    let _open = hold_backup(&old).await?;
+    for from in (100..800).step_by(100) {
+        old.produce(from..from + 100).await?;
+        old.until("the upload", |old| old.log().end == from + 100).await?;
+    }
+    drop(old);
+
+    let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
+    says(&new, "cluster recover --dry-run", 1, "retention would delete records of t").await?;
+    says(&new, "cluster recover --expired keep --wait", 0, "limits are removed from t").await?;
+    let new = Rig::of(new, None).await?;
+    assert_eq!(committed(&new).await?, Some(10));
+    new.has(0..800).await
+}
+
 pub(crate) async fn damaged_records_of_the_only_replica_come_from_the_backup(store: Store) -> Result<()> {
     let mut rig = backed_up(&store, local(1)).await?;
     rig.produce(0..500).await?;

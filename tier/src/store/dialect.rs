@@ -37,6 +37,7 @@ impl Dialect {
             (RequestKind::BulkDelete, 400 | 405 | 501) => {
                 self.lacks_bulk_delete.store(true, Ordering::Relaxed)
             }
+            (RequestKind::BulkDelete, 200) => self.lacks_bulk_delete.store(false, Ordering::Relaxed),
             _ => {}
         }
     }

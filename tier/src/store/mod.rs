@@ -17,7 +17,7 @@ mod tests;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +25,8 @@ use futures::FutureExt as _;
 use plimsoll_host::Host;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::ids::ClusterId;
-use plimsoll_proto::v1::ObjectStoreInfo;
+use plimsoll_proto::locks::IgnorePoison as _;
+use plimsoll_proto::v1::{ObjectStoreInfo, StoreFaultKind};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::invariants::JobError;
@@ -34,8 +35,12 @@ use faults::Faults;
 use pace::Pace;
 pub use settings::{Bucket, StorePlace, StoreSettings};
 
+const MARKER_TEXT: &[u8] = b"A Plimsoll cluster keeps records here. Do not delete this object.\n";
 const MARKER_MAX: Duration = Duration::from_secs(5);
 const GET_MAX: Duration = Duration::from_secs(20);
+/// A store counts as full when work has failed for this long, while each reading of the marker has succeeded.
+const FULL_AFTER: Duration = Duration::from_secs(20);
+/// Also for downloads of records: up to 64 MiB of them share the link.
 const WRITE_MAX: Duration = Duration::from_secs(60);
 /// A list takes one request for each 1,000 objects.
 const LIST_MAX: Duration = Duration::from_secs(600);
@@ -121,12 +126,23 @@ pub struct Traffic {
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
+/// The store that the cluster has recorded, and what the node has seen of its marker.
+#[derive(Clone)]
+struct RecordedPlace {
+    url: String,
+    marker: String,
+    /// The last answer of the store was that it lacks the marker.
+    lacks_marker: bool,
+    /// Time of the last reading that failed.
+    failed_at: Duration,
+}
+
 struct Inner {
     host: Host,
     url: String,
     objects: Arc<dyn Objects>,
     /// The store of the cluster, once the metadata names it.
-    recorded: OnceLock<ObjectStoreInfo>,
+    recorded: Mutex<Option<RecordedPlace>>,
     taken_over: OnceLock<ClusterId>,
     is_read_only: AtomicBool,
     awaits_recovery: AtomicBool,
@@ -152,7 +168,7 @@ impl Store {
             host,
             url,
             objects,
-            recorded: OnceLock::new(),
+            recorded: Mutex::default(),
             taken_over: OnceLock::new(),
             is_read_only: AtomicBool::new(false),
             awaits_recovery: AtomicBool::new(false),
@@ -194,6 +210,19 @@ impl Store {
     /// The error of the work that has been failing for longest, and that time. `None` if no work is being retried.
     pub fn fault(&self) -> Option<(Duration, StoreError)> {
         self.0.faults.oldest().map(|(since, error)| (self.0.host.clock.now().saturating_sub(since), error))
+    }
+
+    /// The cause of the fault, as far as the marker tells it.
+    pub fn fault_kind(&self) -> StoreFaultKind {
+        let Some(place) = self.recorded() else { return StoreFaultKind::Unspecified };
+        let answers_for = self.0.host.clock.now().saturating_sub(place.failed_at);
+        if place.lacks_marker {
+            StoreFaultKind::NoMarker
+        } else if self.fault().is_some_and(|(age, _)| age.min(answers_for) >= FULL_AFTER) {
+            StoreFaultKind::Full
+        } else {
+            StoreFaultKind::Unspecified
+        }
     }
 
     /// The job that a violated rule has stopped first, and that rule, for people.
@@ -240,8 +269,7 @@ impl Store {
             };
         }
         let marker = names::marker(cluster, self.0.host.random.next_u64());
-        let text = Bytes::from_static(b"A Plimsoll cluster keeps records here. Do not delete this object.\n");
-        self.persist(|| self.put(&marker, vec![text.clone()])).await;
+        self.persist(|| self.put(&marker, vec![Bytes::from_static(MARKER_TEXT)])).await;
         ObjectStoreInfo { url, marker, awaits_recovery, ..Default::default() }
     }
 
@@ -285,9 +313,17 @@ impl Store {
         self.0.is_read_only.load(Ordering::Relaxed)
     }
 
-    /// Takes the store that the cluster has recorded. Its place never changes.
+    /// Takes the store that the cluster has recorded. Its place never changes, but a fresh start gives it another marker.
     pub fn follow(&self, recorded: &ObjectStoreInfo) {
-        self.0.recorded.get_or_init(|| recorded.clone());
+        let mut known = self.0.recorded.lock().ignore_poison();
+        if known.as_ref().is_none_or(|known| known.marker != recorded.marker) {
+            *known = Some(RecordedPlace {
+                url: recorded.url.clone(),
+                marker: recorded.marker.clone(),
+                lacks_marker: false,
+                failed_at: self.0.host.clock.now(),
+            });
+        }
         if let Ok(folder) = ClusterId::from_slice(&recorded.folder) {
             self.0.taken_over.get_or_init(|| folder);
         }
@@ -305,20 +341,36 @@ impl Store {
         self.read_marker().await
     }
 
+    fn recorded(&self) -> Option<RecordedPlace> {
+        self.0.recorded.lock().ignore_poison().clone().filter(|place| !place.marker.is_empty())
+    }
+
     async fn read_marker(&self) -> Result<(), StoreError> {
-        let recorded = self.0.recorded.get();
-        let recorded =
-            recorded.ok_or_else(|| StoreError::failed("the cluster has recorded no object store yet"))?;
-        let (ours, theirs) = (&self.0.url, &recorded.url);
-        if ours != theirs {
+        let RecordedPlace { url: theirs, marker, .. } = self
+            .recorded()
+            .ok_or_else(|| StoreError::failed("the cluster has recorded no object store yet"))?;
+        let ours = &self.0.url;
+        if *ours != theirs {
             return Err(StoreError::failed(format!("the node names {ours}, but the cluster uses {theirs}")));
         }
-        match self.limited(MARKER_MAX, self.0.objects.get(&recorded.marker, None)).await {
-            Err(StoreError::NotFound(marker)) => Err(StoreError::failed(format!(
-                "{ours} lacks the marker {marker}; check that it is mounted, and that all nodes reach the same place"
-            ))),
-            other => other.map(drop),
+        let is_there = match self.limited(MARKER_MAX, self.0.objects.get(&marker, None)).await {
+            Err(StoreError::NotFound(_)) => Ok(false),
+            // A marker that somebody has made by hand says nothing about the other objects.
+            answer => answer.map(|text| text == MARKER_TEXT),
+        };
+        if let Some(place) = self.0.recorded.lock().ignore_poison().as_mut().filter(|it| it.marker == marker)
+        {
+            place.lacks_marker = is_there.as_ref().map_or(place.lacks_marker, |is_there| !is_there);
+            if is_there != Ok(true) {
+                place.failed_at = self.0.host.clock.now();
+            }
         }
+        is_there?.then_some(()).ok_or_else(|| {
+            StoreError::failed(format!(
+                "{ours} lacks the marker {marker}; check that it is mounted, and that all nodes reach the same place; \
+                 if its content is lost, run `plimsoll cluster object-store --start-afresh`"
+            ))
+        })
     }
 
     /// Writes, reads, lists and deletes a small object, and looks for the marker of the cluster.
@@ -327,7 +379,7 @@ impl Store {
     /// The step that failed, with its error.
     pub async fn check(&self, cluster: ClusterId) -> Result<(), String> {
         let step = |what: &'static str| move |error: StoreError| format!("{what}: {error}");
-        if self.0.recorded.get().is_some() {
+        if self.recorded().is_some() {
             self.verify().await.map_err(step("reading the marker"))?;
         }
         if self.is_read_only() {
@@ -406,7 +458,7 @@ impl Store {
     }
 
     pub(crate) async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
-        let limit = if range.is_none() && name.ends_with(names::RECORDS) { WRITE_MAX } else { GET_MAX };
+        let limit = if name.ends_with(names::RECORDS) { WRITE_MAX } else { GET_MAX };
         self.0.downloads.turn(&self.0.host.clock).await;
         let answer = self.limited(limit, self.0.objects.get(name, range)).await;
         if !matches!(answer, Err(StoreError::Failed(_))) {

@@ -126,9 +126,10 @@ impl Objects for S3 {
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), StoreError> {
-        let is_strict = self.dialect.lacks_bulk_delete();
+        // A refusal may have had another cause. For many names, a new attempt costs little beside their single requests.
+        let is_strict = self.dialect.lacks_bulk_delete() && names.len() == 1;
         match self.client(is_strict).delete(names).await {
-            Err(_) if self.dialect.lacks_bulk_delete() != is_strict => self.strict.delete(names).await,
+            Err(_) if self.dialect.lacks_bulk_delete() && !is_strict => self.strict.delete(names).await,
             result => result,
         }
     }

@@ -137,4 +137,8 @@ async fn a_node_learns_what_its_server_demands_and_reaches_it_as_configured() {
         assert!(put.contains(part), "{put}");
     }
     assert!(delete.starts_with("DELETE "), "{delete}");
+
+    store.delete(&["a".to_owned(), "b".to_owned()]).await.unwrap();
+    let tries_again = platform.0.lock().unwrap().iter().any(|(_, head)| head.contains("?delete"));
+    assert!(tries_again, "one refusal must not end bulk deletes for good");
 }

@@ -39,16 +39,13 @@ pub struct CopySource {
     pub replaced_to: u64,
     /// The value of `replaced_to` right after the last [`Led::read`]. Later cleaning took nothing from the records that were read.
     pub replaced_when_read: u64,
-    /// The copy should list nothing before this offset. It moves rarely, because each move costs a manifest.
-    pub expires_to: u64,
 }
 
 impl Local {
     /// True if a round has work. `folder` is that of the cluster.
     pub fn is_due(&self, folder: ClusterId) -> bool {
-        let may_expire = self.copy.is_none_or(|copy| self.remote.listed_from < copy.expires_to);
         self.from() < self.due_to
-            || (may_expire && self.retention.is_due(&self.remote))
+            || self.retention.is_due(&self.remote)
             || names::is_inherited(folder, &self.remote)
             || self.needs_fresh_copy(folder)
     }

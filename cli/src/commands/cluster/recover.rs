@@ -43,6 +43,9 @@ pub(crate) struct RecoverArgs {
     /// Begins even if the topics do not fit the disks
     #[arg(long)]
     ignore_room: bool,
+    /// If retention would delete recovered records at once: keep removes those limits, delete accepts the loss
+    #[arg(long, value_name = "CHOICE", value_parser = ["keep", "delete"])]
+    expired: Option<String>,
     /// Also waits for the download of the records, and shows what is left; the default on a terminal
     #[arg(long)]
     wait: bool,
@@ -111,6 +114,8 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
         fences_running: args.fence_running_cluster,
         uses_remote_storage: args.remote_storage,
         ignores_room: args.ignore_room,
+        keeps_expired: args.expired.as_deref() == Some("keep"),
+        deletes_expired: args.expired.as_deref() == Some("delete"),
     };
     if args.take_over && !args.fence_running_cluster {
         say("looking at the back-up, and for signs that its cluster still runs; this can take a minute");
@@ -132,7 +137,14 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
     if waits {
         await_downloads(&client, host).await;
     }
-    let what = in_words(&found, args.take_over, waits);
+    let mut what = in_words(&found, args.take_over, waits);
+    if !found.expired_topics.is_empty() {
+        let effect = match args.expired.as_deref() {
+            Some("keep") => "to keep their records, limits are removed from",
+            _ => "retention deletes the expired records of",
+        };
+        what.push_str(&format!("; {effect} {}", found.expired_topics.join(", ")));
+    }
     let RecoverResponse {
         folder,
         complete_ms,

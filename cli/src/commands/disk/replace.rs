@@ -59,10 +59,10 @@ pub(super) async fn replace(args: ReplaceArgs, host: &Host) -> Outcome {
     let (replicas, given_up) = copies(&image, &volume, &other_missing(&client, host, &image, &volume).await);
     let place = format!("{} of spu {}", volume.path, volume.spu.0);
     if !given_up.is_empty() && !args.force && !args.change.dry_run {
-        let accepted = match image.object_store.as_ref().and_then(|store| store.backup) {
-            Some(backup) => format!(
+        let accepted = match image.object_store.as_ref().filter(|store| store.backup.is_some()) {
+            Some(store) => format!(
                 "the records that the back-up lacks; {}",
-                words::backup_age(backup.complete_ms, host.clock.wall_ms())
+                words::backup_state(store, host.clock.wall_ms())
             ),
             None => "their records".to_owned(),
         };

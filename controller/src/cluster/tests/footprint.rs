@@ -135,6 +135,7 @@ fn the_largest_counters_are_covered() {
         awaits_recovery: true,
         recovered_from: vec![1; 16].into(),
         remote_from_bytes: MAX,
+        keeps_expired_at_ms: MAX,
         emptied_stores: vec![0, 1, 2, 3],
         backup: Some(v1::BackupState {
             interval_ms: MAX,

@@ -51,6 +51,45 @@ fn only_the_next_version_of_the_present_leader_is_committed() {
 }
 
 #[test]
+fn a_store_starts_afresh_only_when_no_node_finds_its_marker() {
+    let mut cluster = tiered();
+    cluster.state.object_store.as_mut().unwrap().marker = "old".to_owned();
+    cluster.done(commit(&cluster, 1, 1, 100));
+    let wanted = v1::ConfigureObjectStoreRequest { starts_afresh: true, ..Default::default() };
+    let afresh =
+        || Change::ChangeBackup(v1::BackupEntry { step: Some(v1::backup_entry::Step::Configure(wanted)) });
+    let fail = |cluster: &mut Cluster, spu, kind: v1::StoreFaultKind| {
+        assert_eq!(cluster.refused(afresh()), Mismatch::OtherState);
+        let (failure, fault_kind) = (Some("it fails".to_owned()), kind.into());
+        cluster.done(Change::ChangeRemote(v1::ChangeRemoteRequest {
+            failure,
+            fault_kind,
+            ..request(cluster, spu)
+        }));
+    };
+    fail(&mut cluster, 2, v1::StoreFaultKind::NoMarker);
+    fail(&mut cluster, 3, v1::StoreFaultKind::NoMarker);
+    fail(&mut cluster, 1, v1::StoreFaultKind::Unspecified);
+    fail(&mut cluster, 1, v1::StoreFaultKind::NoMarker);
+
+    let late = commit(&cluster, 1, 2, 200);
+    cluster.done(afresh());
+    assert_eq!(cluster.refused(afresh()), Mismatch::OtherState);
+    cluster.refused(late);
+    assert_eq!(cluster.p().remote.as_deref(), Some(&v1::RemoteLog { version: 2, ..Default::default() }));
+    for marker in ["first", "second"] {
+        let store = Some(v1::ObjectStoreInfo { marker: marker.to_owned(), ..Default::default() });
+        let offer = Change::ChangeRemote(v1::ChangeRemoteRequest { store, ..request(&cluster, 1) });
+        if marker == "first" {
+            cluster.done(offer);
+        } else {
+            cluster.refused(offer);
+        }
+    }
+    assert_eq!(cluster.state.object_store.unwrap().marker, "first");
+}
+
+#[test]
 fn the_first_store_stays() {
     let mut cluster = tiered();
     assert_eq!(cluster.refused(offer(&cluster, "s3://b")), Mismatch::Unchanged);

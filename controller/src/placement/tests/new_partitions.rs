@@ -8,7 +8,7 @@ use crate::cluster::testing::Cluster;
 use crate::cluster::{Duty, SpuState};
 use crate::placement::targets::why_not;
 use crate::placement::testing::{World, layout, place};
-use crate::placement::{Facts, Layout, NoPlacement, assign};
+use crate::placement::{Facts, Layout, NoPlacement, assign, assign_sized};
 
 fn placed(layout: Layout, partitions: u32, replicas: u32) -> Result<Vec<Vec<u32>>, NoPlacement> {
     let placed = assign(layout, &v1::TopicConfig { replicas, ..Default::default() }, partitions)?;
@@ -21,6 +21,20 @@ fn placed(layout: Layout, partitions: u32, replicas: u32) -> Result<Vec<Vec<u32>
 /// Number of partitions that each of the first three nodes leads.
 fn led(placed: &[Vec<u32>]) -> [usize; 3] {
     [1, 2, 3].map(|spu| placed.iter().filter(|volumes| volumes[0] == spu).count())
+}
+
+#[test]
+fn partitions_that_begin_with_records_go_where_they_fit() {
+    let config = v1::TopicConfig { replicas: 1, ..Default::default() };
+    let place = |sizes: &[u64]| {
+        let partitions: Vec<_> = sizes.iter().map(|bytes| (config, *bytes)).collect();
+        assign_sized(World::of(&[1000, 1000]).layout(), &partitions).unwrap()
+    };
+    let uneven = place(&[600, 0, 600, 0]);
+    assert!(uneven.fits);
+    assert_ne!(uneven.partitions[0], uneven.partitions[2]);
+    assert!(place(&[200, 200, 200, 600]).fits, "the largest one comes first");
+    assert!(!place(&[600, 600, 600]).fits);
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! A partition that the node leads, for the tasks that upload it or refill it.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use plimsoll_proto::compaction::is_cleaned;
@@ -20,8 +19,8 @@ pub(crate) struct LedPartition {
     pub(crate) partition: PartitionId,
     pub(crate) epoch: LeaderEpoch,
     due: Notify,
-    /// The offsets that the back-up should have.
-    goal: watch::Sender<Range<u64>>,
+    /// The back-up should have the records before this offset.
+    goal: watch::Sender<u64>,
     cleanings: watch::Sender<CleaningsSeen>,
 }
 
@@ -32,19 +31,15 @@ impl LedPartition {
             partition,
             epoch,
             due: Notify::new(),
-            goal: watch::Sender::new(0..0),
+            goal: watch::Sender::new(0),
             cleanings: watch::Sender::default(),
         }
     }
 
-    pub(crate) fn wake(&self) {
+    /// Wakes the uploader. It takes the records before `end` even if their segment is not sealed.
+    pub(crate) fn upload_to(&self, end: u64) {
+        self.goal.send_modify(|goal| *goal = end.max(*goal));
         self.due.notify_one();
-    }
-
-    /// Asks the uploader for these offsets, even if their segment is not sealed.
-    pub(crate) fn back_up(&self, offsets: Range<u64>) {
-        self.goal.send_replace(offsets);
-        self.wake();
     }
 
     /// The end that a copy needs, so that it has the records which had replaced others when its present ones were read.
@@ -74,16 +69,15 @@ impl Led for LedPartition {
 
     async fn state(&self) -> Option<Local> {
         let mut local = self.ask(|reply| Work::UploadState { partition: self.partition, reply }).await??;
-        let goal = self.goal.borrow().clone();
+        let goal = *self.goal.borrow();
         // Cleaning may have made the goal a part of a longer batch, so the upload goes as far as it may.
-        if local.remote.covered_to().get() < goal.end {
+        if local.remote.covered_to().get() < goal {
             local.due_to = local.settled_to;
         }
         if let Some(copy) = &mut local.copy {
             self.cleanings
                 .send_modify(|seen| seen.committed(local.remote.covered_to().get(), copy.replaced_to));
             copy.replaced_when_read = self.cleanings.borrow().needed_by(u64::MAX);
-            copy.expires_to = goal.start;
         }
         Some(local)
     }

@@ -326,6 +326,7 @@ impl NodeHandle {
             plimsoll_proto::protection::allow_deletion(&topic.name, &config).map_err(|detail| *detail)?;
             topic.require_own("delete its records").map_err(|detail| *detail)?;
         }
+        Box::pin(self.remote().copy_first(partition, to)).await;
         let deadline = self.clock().now() + timeout;
         let start = self.raise_log_start(partition, to, timeout).await?;
         // From here on, an error no longer means that nothing was deleted.

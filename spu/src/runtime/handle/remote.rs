@@ -16,9 +16,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::NodeHandle;
 use crate::runtime::convert::offset;
 use crate::runtime::refusal;
-use crate::runtime::request::{FetchFrom, FetchJob, Fetched};
+use crate::runtime::request::{FetchFrom, FetchJob, Fetched, ListOffsetsJob};
 use crate::runtime::shared::Routes;
-use crate::runtime::shared::remote::{Links, RecoveryCall};
+use crate::runtime::shared::remote::{DueUpload, Links, RecoveryCall};
 
 /// Length of the queues of the tasks.
 const QUEUED_MAX: usize = 4096;
@@ -26,6 +26,8 @@ const QUEUED_MAX: usize = 4096;
 const ANSWER_MAX: Duration = Duration::from_secs(4);
 /// A change is proposed again if the metadata does not show it after this time.
 const PROPOSE_AGAIN: Duration = Duration::from_secs(1);
+/// An order to delete records waits this long for their upload.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
 const NO_STORE: &str = "the node has no setting object_store";
 
 /// A node, for the object store.
@@ -40,7 +42,7 @@ impl<'a> RemoteHandle<'a> {
         self,
         tier: Option<Arc<Tier>>,
         recoveries: mpsc::Sender<RecoveryCall>,
-    ) -> (mpsc::Receiver<v1::RemoteChange>, mpsc::Receiver<PartitionId>) {
+    ) -> (mpsc::Receiver<v1::RemoteChange>, mpsc::Receiver<DueUpload>) {
         let ((changes, proposed), (due, woken)) = (mpsc::channel(QUEUED_MAX), mpsc::channel(QUEUED_MAX));
         self.node.shared().remote.links.get_or_init(|| Links { tier, changes, due, recoveries });
         (proposed, woken)
@@ -161,6 +163,23 @@ impl<'a> RemoteHandle<'a> {
         Ok(ends)
     }
 
+    /// Gives the back-up a moment to take the records before `to`, which are about to be deleted. Its commits may still need them.
+    pub(super) async fn copy_first(self, partition: PartitionId, to: Option<Offset>) -> Option<()> {
+        let image = self.node.metadata();
+        image.object_store.as_ref().filter(|_| self.failure().is_none())?.backs_up_within()?;
+        copy_of(&image, &partition)?;
+        let job = ListOffsetsJob { partition, any_replica: false, timestamp_ms: None };
+        let ends = self.node.list_offsets(job).await.ok()?;
+        let end = Some(to.map_or(u64::MAX, Offset::get).min(ends.high_watermark))
+            .filter(|end| *end > ends.log_start)?;
+        self.node.shared().remote.wake((partition, end));
+        let has_them =
+            |routes: &Arc<Routes>| copy_of(&routes.image, &partition).is_none_or(|copy| copy.end >= end);
+        let mut routes = self.node.shared().routes.subscribe();
+        let copied = async { drop(routes.wait_for(has_them).await) };
+        self.node.clock().timeout(COPY_WAIT_MAX, copied).await.ok()
+    }
+
     /// Ends an order to delete the records before `to`, after the local log has moved its start. Returns the new start.
     pub(super) async fn delete(
         self,
@@ -169,8 +188,7 @@ impl<'a> RemoteHandle<'a> {
         deadline: Duration,
     ) -> Result<Offset, ErrorDetail> {
         let image = self.node.metadata();
-        let is_uploaded = log_of(&image, &partition).or(copy_of(&image, &partition)).is_some();
-        let Some(info) = image.partition(&partition).filter(|_| is_uploaded) else {
+        let Some(info) = image.partition(&partition).filter(|_| log_of(&image, &partition).is_some()) else {
             return Ok(local_start);
         };
         let (led, to) = ((partition, LeaderEpoch(info.leader_epoch)), to.unwrap_or(local_start));

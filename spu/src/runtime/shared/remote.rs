@@ -11,6 +11,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) type RecoveryCall =
     (v1::RecoverRequest, oneshot::Sender<Result<v1::RecoverResponse, v1::ErrorDetail>>);
 
+/// A led partition, and the offset before which even the records of its active segment are due.
+pub(crate) type DueUpload = (PartitionId, u64);
+
 /// The queues of the tasks. If one is full, its sender asks again later.
 #[derive(Debug)]
 pub(crate) struct Links {
@@ -19,7 +22,7 @@ pub(crate) struct Links {
     /// Changes for the controllers.
     pub(crate) changes: mpsc::Sender<v1::RemoteChange>,
     /// Led partitions that have something to upload or to delete.
-    pub(crate) due: mpsc::Sender<PartitionId>,
+    pub(crate) due: mpsc::Sender<DueUpload>,
     /// Requests for a recovery.
     pub(crate) recoveries: mpsc::Sender<RecoveryCall>,
 }
@@ -40,9 +43,14 @@ impl Remote {
         self.links.get()?.tier.as_deref()
     }
 
-    pub(crate) fn wake(&self, partition: PartitionId) {
+    /// The cause of this node's trouble with the store.
+    pub(crate) fn fault_kind(&self) -> v1::StoreFaultKind {
+        self.tier().map(|tier| tier.store.fault_kind()).unwrap_or_default()
+    }
+
+    pub(crate) fn wake(&self, due: DueUpload) {
         if let Some(links) = self.links.get() {
-            let _ = links.due.try_send(partition);
+            let _ = links.due.try_send(due);
         }
     }
 

@@ -320,8 +320,9 @@ impl Reconcile<'_> {
         let stops_before_reclaim = arrival != v1::Arrival::None && !may_trim_for(image, partition);
         let settings = LogSettings { stops_before_reclaim, ..self.shares.limited(*partition, settings) };
         let capacity_bytes = self.logs.volume.level().capacity_bytes;
+        let fault = self.logs.context.shared.remote.fault_kind();
         let settings =
-            self.logs.tiered.with_tiering(image, partition, &wanted.config, capacity_bytes, settings);
+            self.logs.tiered.with_tiering(image, partition, &wanted.config, capacity_bytes, fault, settings);
         if self.logs.volume.log(partition).is_none() {
             if !self.is_registered_for(image) {
                 // First the registration must report that this node has no copy. Otherwise the controllers

@@ -10,6 +10,7 @@ use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, change_backup_request::Step};
 
 use super::steps::send;
+use super::topics::as_remote;
 use super::{Outcome, invalid};
 use crate::tiering::reports::Reports;
 
@@ -27,6 +28,25 @@ impl OldDisks {
     /// The partitions of a topic that have a log, in ascending order.
     pub(super) fn partitions(&self, topic: &v1::TopicInfo) -> &[u32] {
         self.0.iter().find(|found| found.topic_id == topic.topic_id).map_or(&[], |found| &found.partitions)
+    }
+
+    /// Cluster time from which the age of the oldest records of a topic counts.
+    pub(super) fn first_appended_ms(&self, topic: &v1::TopicInfo) -> Option<u64> {
+        self.0.iter().find(|found| found.topic_id == topic.topic_id)?.first_appended_ms
+    }
+
+    /// The partitions of a topic that no disk has, with the bytes that they must download.
+    pub(super) fn download_of(&self, topic: &v1::TopicInfo) -> v1::TopicDownload {
+        let is_local = topic.config.is_some_and(|config| !config.remote_storage);
+        let bytes_of =
+            |info: &v1::PartitionInfo| info.remote.as_ref().filter(|_| is_local).map_or(0, |log| log.bytes);
+        let on_disks = self.partitions(topic);
+        let lost = topic.partitions.iter().filter(|info| on_disks.binary_search(&info.index).is_err());
+        v1::TopicDownload {
+            config: topic.config,
+            bytes: lost.map(bytes_of).collect(),
+            can_be_remote: as_remote(topic).is_some(),
+        }
     }
 
     /// The topics that are not among the `listed` ones. The internal topic comes last.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::backup::groups_time_ms;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::ClusterId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::numbers::saturate;
@@ -13,7 +14,7 @@ use tokio::sync::watch;
 
 use super::disks::{OldDisks, WITHOUT_CATALOG};
 use super::steps::Steps;
-use super::topics::{becomes_remote, download_of};
+use super::topics::without_expiry;
 use super::{Outcome, invalid};
 
 /// A running cluster renews its claim each minute.
@@ -48,17 +49,20 @@ impl Order {
         let mut catalog = steps.read(|| backups.catalog(folder)).await?;
         let disks = OldDisks::ask(&steps.reports).await?;
         let mut claim = self.request.take_over.then(v1::StoreClaim::default);
-        let downloads = catalog.topics.iter().filter_map(download_of).collect();
+        let downloads = catalog.topics.iter().map(|topic| disks.download_of(topic)).collect();
         let room = steps
             .send(Step::Check(v1::RecoveryStart { downloads, ..start(folder, claim, &catalog) }))
             .await?;
         let remote_from_bytes = match has_begun {
             true => store.remote_from_bytes,
-            false => self.remote_from_bytes(&catalog, &room)?,
+            false => self.remote_from_bytes(&catalog, &disks, &room)?,
         };
         if !has_begun && self.request.take_over {
             disks.check_lost(&steps.reports.image(), &catalog, &self.request)?;
         }
+        let now_ms = steps.reports.node.cluster_ms().unwrap_or_else(|| steps.reports.host.clock.wall_ms());
+        let expired_topics =
+            if has_begun { Vec::new() } else { self.expired_topics(&catalog, &disks, now_ms)? };
         if !has_begun && self.request.take_over && !self.request.fences_running {
             self.check_stopped(folder, &catalog).await?;
         }
@@ -68,13 +72,16 @@ impl Order {
             // The old cluster may have run until now.
             catalog = steps.read(|| backups.catalog(folder)).await?;
         }
-        let mut found = self.summary(folder, &catalog, remote_from_bytes).await?;
+        let mut found = self.summary(folder, &catalog, &disks, remote_from_bytes).await?;
         disks.describe(&catalog.topics, &mut found);
         found.room_bytes = room.room_bytes;
         found.fits = room.remote_from_bytes == Some(remote_from_bytes);
+        found.expired_topics = expired_topics;
         if begins {
+            let keeps_expired_at_ms = if self.request.keeps_expired { now_ms } else { 0 };
+            let start = start(folder, claim, &catalog);
             steps
-                .send(Step::Begin(v1::RecoveryStart { remote_from_bytes, ..start(folder, claim, &catalog) }))
+                .send(Step::Begin(v1::RecoveryStart { remote_from_bytes, keeps_expired_at_ms, ..start }))
                 .await?;
         }
         self.await_end().await.map(|()| found)
@@ -144,6 +151,7 @@ impl Order {
     fn remote_from_bytes(
         &self,
         catalog: &v1::BackupCatalog,
+        disks: &OldDisks,
         room: &v1::ChangeBackupResponse,
     ) -> Result<u64, ErrorDetail> {
         let way_out = match room.remote_from_bytes {
@@ -151,17 +159,42 @@ impl Order {
             _ if self.request.ignores_room => return Ok(0),
             Some(bytes) => format!(
                 "add --remote-storage, which serves {} from the store at once",
-                remote_topics(catalog, bytes).join(", ")
+                remote_topics(catalog, disks, bytes).join(", ")
             ),
             None => "remote storage is not enough, because some topics can't have it".to_owned(),
         };
-        let downloads = catalog.topics.iter().filter_map(download_of);
-        let bytes = ByteSize(downloads.flat_map(|download| download.bytes).sum());
+        let bytes = ByteSize(catalog.topics.iter().map(|topic| disks.download_of(topic).total_bytes()).sum());
         Err(invalid(format!(
             "the topics do not fit: one copy of them has {bytes}, and all disks have room for {}; {way_out}; \
              or start more nodes or larger disks; --ignore-room begins all the same",
             ByteSize(room.room_bytes)
         )))
+    }
+
+    /// The topics that would delete recovered records at once. Refuses them, unless the request says what to do with them.
+    fn expired_topics(
+        &self,
+        catalog: &v1::BackupCatalog,
+        disks: &OldDisks,
+        now_ms: u64,
+    ) -> Result<Vec<String>, ErrorDetail> {
+        let expired = catalog.topics.iter().filter(|topic| without_expiry(topic, disks, now_ms).is_some());
+        let names: Vec<String> = expired.map(|topic| topic.name.clone()).collect();
+        if self.request.keeps_expired {
+            self.steps
+                .reports
+                .image()
+                .feature_level
+                .require(Feature::KeptExpired)
+                .map_err(|detail| *detail)?;
+        } else if !names.is_empty() && !self.request.deletes_expired {
+            return Err(invalid(format!(
+                "retention would delete records of {} as soon as they are back, even unread ones; \
+                 `--expired keep` removes the limits that would do so, and `--expired delete` accepts the loss",
+                names.join(", ")
+            )));
+        }
+        Ok(names)
     }
 
     /// Watches the store until a running cluster would have written to it.
@@ -195,10 +228,12 @@ impl Order {
         &self,
         folder: ClusterId,
         catalog: &v1::BackupCatalog,
+        disks: &OldDisks,
         remote_from_bytes: u64,
     ) -> Outcome {
         let count = |items: usize| saturate::<u64>(items);
-        let downloaded = catalog.topics.iter().filter(|topic| !becomes_remote(topic, remote_from_bytes));
+        let downloaded = catalog.topics.iter().map(|topic| disks.download_of(topic));
+        let downloaded = downloaded.filter(|download| !download.becomes_remote(remote_from_bytes));
         let mut found = v1::RecoverResponse {
             is_done: true,
             folder: folder.to_string(),
@@ -206,8 +241,8 @@ impl Order {
             lacks_backup: catalog.interval_ms == 0,
             topics: count(catalog.topics.len()),
             users: catalog.access.as_ref().map_or(0, |access| count(access.users.len())),
-            download_bytes: downloaded.filter_map(download_of).flat_map(|download| download.bytes).sum(),
-            remote_topics: remote_topics(catalog, remote_from_bytes),
+            download_bytes: downloaded.map(|download| download.total_bytes()).sum(),
+            remote_topics: remote_topics(catalog, disks, remote_from_bytes),
             ..Default::default()
         };
         let backups = &self.steps.tier.backups;
@@ -227,8 +262,9 @@ impl Order {
     }
 }
 
-fn remote_topics(catalog: &v1::BackupCatalog, remote_from_bytes: u64) -> Vec<String> {
-    let remote = catalog.topics.iter().filter(|topic| becomes_remote(topic, remote_from_bytes));
+fn remote_topics(catalog: &v1::BackupCatalog, disks: &OldDisks, remote_from_bytes: u64) -> Vec<String> {
+    let remote =
+        catalog.topics.iter().filter(|topic| disks.download_of(topic).becomes_remote(remote_from_bytes));
     remote.map(|topic| topic.name.clone()).collect()
 }
 

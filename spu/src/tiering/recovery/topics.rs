@@ -70,13 +70,20 @@ async fn recover(steps: &Steps, folder: ClusterId) -> Result<(), ErrorDetail> {
         steps.send(Step::Users(access)).await?;
     }
     let image = steps.reports.image();
-    let remote_from_bytes = image.object_store.as_ref().map_or(0, |store| store.remote_from_bytes);
+    let v1::ObjectStoreInfo { remote_from_bytes, keeps_expired_at_ms, .. } =
+        image.object_store.clone().unwrap_or_default();
     let disks = OldDisks::ask(&steps.reports).await?;
     let unlisted = disks.unlisted(&catalog.topics);
     let mut missing = catalog.topics;
     missing
         .retain(|topic| !TopicId::from_slice(&topic.topic_id).is_ok_and(|id| image.topics.contains_key(&id)));
-    for topic in missing.iter_mut().filter(|topic| becomes_remote(topic, remote_from_bytes)) {
+    for topic in missing.iter_mut().filter(|_| keeps_expired_at_ms > 0) {
+        if let Some(kept) = without_expiry(topic, &disks, keeps_expired_at_ms) {
+            *topic = kept;
+        }
+    }
+    for topic in missing.iter_mut().filter(|topic| disks.download_of(topic).becomes_remote(remote_from_bytes))
+    {
         topic.config = as_remote(topic);
     }
     let is_copied = catalog.interval_ms > 0;
@@ -84,32 +91,50 @@ async fn recover(steps: &Steps, folder: ClusterId) -> Result<(), ErrorDetail> {
         .into_iter()
         .map(|topic| (topic, is_copied))
         .chain(unlisted.into_iter().map(|topic| (topic, false)));
-    let mut topics = stream::iter(all)
-        .map(|(topic, is_copied)| with_logs(steps, folder, &disks, topic, is_copied))
-        .buffered(AT_ONCE);
-    // One after the other, so that each placement sees the ones before it.
-    while let Some(topic) = topics.try_next().await? {
+    let topics =
+        stream::iter(all).map(|(topic, is_copied)| with_logs(steps, folder, &disks, topic, is_copied));
+    let topics: Vec<v1::TopicInfo> = topics.buffered(AT_ONCE).try_collect().await?;
+    let downloads = topics.iter().map(|topic| disks.download_of(topic)).collect();
+    let answer = steps.send(Step::Place(v1::RecoveryStart { downloads, ..Default::default() })).await?;
+    let mut placed = answer.placed.into_iter();
+    for mut topic in topics {
+        let on_disks = disks.partitions(&topic);
+        for (partition, placed) in topic
+            .partitions
+            .iter_mut()
+            .filter(|info| on_disks.binary_search(&info.index).is_err())
+            .zip(&mut placed)
+        {
+            partition.replicas = placed.replicas;
+        }
         steps.send(Step::Topic(topic)).await?;
     }
     steps.send(Step::Finish(v1::Access::default())).await.map(drop)
 }
 
-/// The partitions that a topic must download. `None` if it has remote storage.
-pub(super) fn download_of(topic: &v1::TopicInfo) -> Option<v1::TopicDownload> {
-    let config = topic.config.filter(|config| !config.remote_storage)?;
-    let bytes = topic.partitions.iter().map(|info| info.remote.as_ref().map_or(0, |log| log.bytes)).collect();
-    Some(v1::TopicDownload { replicas: config.replicas, bytes, can_be_remote: as_remote(topic).is_some() })
+/// The topic without the limits that would delete recovered records at this time. `None` if no limit would.
+pub(super) fn without_expiry(topic: &v1::TopicInfo, disks: &OldDisks, now_ms: u64) -> Option<v1::TopicInfo> {
+    let (acting, download) = (topic.acting_config()?, disks.download_of(topic));
+    let logs = topic.partitions.iter().filter_map(|info| info.remote.as_ref()).filter(|log| !log.is_empty());
+    let oldest_ms = logs.map(|log| log.first_appended_ms).chain(disks.first_appended_ms(topic)).min()?;
+    let exceeds = |amount: u64, limit: u64| (1..amount).contains(&limit);
+    let mut kept = topic.clone();
+    let config = kept.config.as_mut()?;
+    if exceeds(now_ms.saturating_sub(oldest_ms), acting.retention_ms) {
+        config.retention_ms = 0;
+        kept.kafka_settings.insert("retention.ms".to_owned(), "-1".to_owned());
+    }
+    let is_too_large = download.bytes.iter().any(|bytes| exceeds(*bytes, acting.retention_bytes))
+        || exceeds(download.total_bytes(), acting.retention_topic_bytes);
+    if is_too_large && !acting.keeps_unread {
+        config.retention_bytes = 0;
+        config.retention_topic_bytes = 0;
+        kept.kafka_settings.insert("retention.bytes".to_owned(), "-1".to_owned());
+    }
+    (kept.config != topic.config).then_some(kept)
 }
 
-/// See [`v1::RecoveryStart::remote_from_bytes`].
-pub(super) fn becomes_remote(topic: &v1::TopicInfo, remote_from_bytes: u64) -> bool {
-    let is_large = |download: v1::TopicDownload| {
-        download.can_be_remote && download.bytes.iter().sum::<u64>() >= remote_from_bytes
-    };
-    remote_from_bytes > 0 && download_of(topic).is_some_and(is_large)
-}
-
-fn as_remote(topic: &v1::TopicInfo) -> Option<v1::TopicConfig> {
+pub(super) fn as_remote(topic: &v1::TopicInfo) -> Option<v1::TopicConfig> {
     Some(v1::TopicConfig { remote_storage: true, ..topic.config? })
         .filter(|config| plimsoll_proto::topic::check(config).is_ok())
 }
@@ -136,7 +161,11 @@ async fn with_logs(
     let recovered = stream::iter(std::mem::take(&mut topic.partitions)).map(|known| async move {
         let partition = PartitionId { topic_id, index: known.index };
         let log = steps.read(|| backups.log(folder, partition, &known)).await?;
-        Ok::<_, ErrorDetail>(v1::PartitionInfo { remote: Some(Box::new(log)), ..Default::default() })
+        Ok::<_, ErrorDetail>(v1::PartitionInfo {
+            index: known.index,
+            remote: Some(Box::new(log)),
+            ..Default::default()
+        })
     });
     topic.partitions = recovered.buffered(AT_ONCE).try_collect().await?;
     topic.config = Some(config);

@@ -84,11 +84,19 @@ impl TieredLogs {
         partition: &PartitionId,
         config: &v1::TopicConfig,
         capacity_bytes: u64,
+        fault: v1::StoreFaultKind,
         settings: LogSettings,
     ) -> LogSettings {
         let Some(remote) = log_of(image, partition) else { return settings };
+        let uploaded_to = match fault {
+            // If the store is lost, the disks have the only copies.
+            v1::StoreFaultKind::NoMarker => remote.start_offset(),
+            v1::StoreFaultKind::Unspecified | v1::StoreFaultKind::Full => {
+                self.evictable_to(own_folder(image), partition, remote)
+            }
+        };
         let tiering = Tiering {
-            uploaded_to: self.evictable_to(own_folder(image), partition, remote),
+            uploaded_to,
             age_max: Some(config.local_retention_ms).filter(|ms| *ms > 0).map(Duration::from_millis),
             bytes_max: Some(config.local_retention_bytes).filter(|bytes| *bytes > 0),
         };

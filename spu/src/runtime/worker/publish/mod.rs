@@ -281,6 +281,10 @@ fn reports(logs: &LocalLogs, freeable: &BTreeMap<PartitionId, u64>) -> Vec<v1::R
             is_damaged: false,
             known_epoch: log.last_epoch.map_or(0, |epoch| epoch.0),
             area_bytes: logs.volume.offsets_room(partition).map_or(0, |room| room.size.bytes),
+            first_appended_ms: logs
+                .volume
+                .appended_ms(partition, log.log_start)
+                .filter(|_| log.log_start < log_end),
             lost_end: logs.doubts.of(partition).has_lost_end(),
             volume_id: volume_id.clone(),
             bytes: log.bytes + log.preallocated_bytes,

@@ -16,7 +16,7 @@ use plimsoll_tier::{BLOCK_BYTES, CopySource, Local, Piece, Retention};
 
 use crate::runtime::convert::aborted_to_wire;
 use crate::runtime::worker::accounts::spill::Spill;
-use crate::runtime::worker::backup::copied::CopiedLogs;
+use crate::runtime::worker::backup::copied::{CopiedLogs, SeenStart};
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::remote::{Progress, STALLED_AFTER};
 use crate::runtime::worker::logs::replica::Role;
@@ -26,6 +26,8 @@ const PAUSE_PER_LOG: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A copy is uploaded before its time when this much waits.
 const COPIED_EARLY_BYTES: u64 = 64 << 20;
+/// The same for one part in this many of the size limit, so that the limit deletes no record before its upload.
+const COPIED_EARLY_PARTS: u64 = 4;
 
 /// The uploads of one volume.
 #[derive(Debug, Default)]
@@ -54,7 +56,7 @@ impl Uploads {
             look(logs, &image, partition, &mut summary, now);
         }
         for partition in copied.due(now) {
-            look_at_copy(logs, &image, partition);
+            look_at_copy(logs, copied, &image, partition);
         }
         summary.spilling_topic_ids = spill.review(logs, &image, now).iter().map(|id| id.to_bytes()).collect();
         summary.other_backups.clone_from(&logs.context.shared.remote.other_backups.borrow());
@@ -115,7 +117,7 @@ fn look(
     summary.behind_bytes += behind_bytes;
     summary.behind_ms = summary.behind_ms.max(millis(behind));
     if local.is_due(own_folder(image)) {
-        shared.remote.wake(*partition);
+        shared.remote.wake((*partition, 0));
     }
     let replica = logs.replicas.get_mut(partition)?;
     if remote.is_empty() && local.start > remote.start {
@@ -129,13 +131,32 @@ fn look(
     Some(())
 }
 
-/// A copy loses what its log has deleted.
-fn look_at_copy(logs: &LocalLogs, image: &MetadataImage, partition: PartitionId) -> Option<()> {
+/// A copy loses what its log has deleted, once the back-up has the commits of that moment. Retention by age and a full store do not
+/// wait for them.
+fn look_at_copy(
+    logs: &LocalLogs,
+    copied: &mut CopiedLogs,
+    image: &MetadataImage,
+    partition: PartitionId,
+) -> Option<()> {
     let (local, remote) = (local(logs, image, &partition)?, &logs.context.shared.remote);
-    if local.copy.is_some() && local.start > local.remote.start {
-        remote.propose((partition, logs.replicas.get(&partition)?.epoch), local.start, None);
+    if local.is_due(own_folder(image)) {
+        remote.wake((partition, 0));
     }
-    local.is_due(own_folder(image)).then(|| remote.wake(partition))
+    let store = image.object_store.as_ref().filter(|_| local.start > local.remote.start)?;
+    let replica = logs.replicas.get(&partition).filter(|_| local.copy.is_some())?;
+    let now_ms = logs.context.shared.time.borrow().ms_at(logs.now())?;
+    let age = Duration::from_millis(now_ms.saturating_sub(local.remote.first_appended_ms));
+    let is_too_old = replica.settings.retention_age_max.is_some_and(|max| age > max);
+    let told = store.fault.as_ref().map(v1::ObjectStoreFault::kind).unwrap_or_default();
+    let start = if is_too_old || [told, remote.fault_kind()].contains(&v1::StoreFaultKind::Full) {
+        local.start
+    } else {
+        let now = SeenStart { start: local.start, at_ms: now_ms };
+        copied.due_start(partition, local.remote.start, now, store.backup?.complete_ms)?
+    };
+    remote.propose((partition, replica.epoch), start, None);
+    Some(())
 }
 
 fn is_paused(image: &MetadataImage, partition: &PartitionId) -> bool {
@@ -171,14 +192,10 @@ fn local(logs: &LocalLogs, image: &MetadataImage, partition: &PartitionId) -> Op
     if copy.is_some() {
         let (dropped_to, replaced_to) =
             (logs.volume.cleaned(partition).dropped_to.get(), uploads.replaced_to().get());
-        let copy = Some(CopySource {
-            bytes: log.bytes,
-            dropped_to,
-            replaced_to,
-            replaced_when_read: replaced_to,
-            expires_to: 0,
-        });
-        let due_to = if uploads.behind().0 >= COPIED_EARLY_BYTES { due_to } else { 0 };
+        let copy =
+            Some(CopySource { bytes: log.bytes, dropped_to, replaced_to, replaced_when_read: replaced_to });
+        let of_limit = replica.settings.retention_bytes_max.map_or(u64::MAX, |max| max / COPIED_EARLY_PARTS);
+        let due_to = if uploads.behind().0 >= COPIED_EARLY_BYTES.min(of_limit) { due_to } else { 0 };
         // A new leader may not know yet that these records are committed.
         return (settled_to >= remote.end.max(dropped_to)).then_some(Local { due_to, copy, ..local });
     }
