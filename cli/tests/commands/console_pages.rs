@@ -155,7 +155,7 @@ fn pages_reach_the_records_in_the_object_store() {
     assert_eq!(numbers(&browser.get(&format!("/records?topic=t&from=@{}", TIME_MS + 7)))[0], 7);
     let value = browser.get("/download?topic=t&partition=0&offset=3&part=value");
     assert_eq!(value.has(200, &[]).body, "x".repeat(20_000));
-    browser.until("/topic?name=t", "In the object store").has(200, &["at most 300"]);
+    browser.until("/topic?name=t", "at most 300").has(200, &["In the object store"]);
 }
 
 /// Starts a registry with the Avro schema 1, and returns its address.
