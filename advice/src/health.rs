@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use plimsoll_client::{AdminError, Client, ListAlertsResponse};
 pub use plimsoll_health::{
-    CODES, Case, Code, Finding, Incident, Page, Picture, Severity, Subject, Verdict, findings, incidents,
-    verdict,
+    CODES, Case, Code, Finding, Incident, Page, Picture, Severity, Subject, Verdict, findings,
+    findings_about, incidents, verdict,
 };
 use plimsoll_host::Host;
 

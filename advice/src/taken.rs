@@ -21,9 +21,6 @@ pub struct Taken {
     pub disk_bytes: u64,
     /// True if one of these volumes refuses the topic because of its growth.
     pub refused: bool,
-    /// The figures of that refusal, in words.
-    #[serde(skip)]
-    pub refusal: String,
     /// Rate at which producers and leaders write to these volumes.
     pub fill_bytes_per_s: u64,
     /// Everything since this time can be read, in milliseconds since 1970. Absent if not known.
@@ -51,11 +48,7 @@ pub fn taken(sizes: &Sizes, volumes: &[Volume], image: &MetadataImage) -> Vec<Ta
             is_listed: listed.is_some(),
             ..Taken::default()
         });
-        let mut refused = volume.refused_topic_ids.iter().zip(&volume.refused_topic_reasons);
-        if let Some((_, reason)) = refused.find(|(id, _)| **id == words::hex(&partition.topic_id.0)) {
-            topic.refused = true;
-            topic.refusal.clone_from(reason);
-        }
+        topic.refused |= volume.refused_topic_ids.contains(&words::hex(&partition.topic_id.0));
         topic.replicas = topic.replicas.saturating_add(1);
         topic.disk_bytes = topic.disk_bytes.saturating_add(copy.disk_bytes());
         topic.fill_bytes_per_s = topic.fill_bytes_per_s.saturating_add(copy.fill_bytes_per_s());

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use plimsoll_advice::events::{Event, Names};
 use plimsoll_advice::forecast::{Coming, Forecast, forecast};
-use plimsoll_advice::health::{self, Examined, Finding};
+use plimsoll_advice::health::{self, Code, Examined, Finding};
 use plimsoll_advice::lags::Lag;
 use plimsoll_advice::status::status_of;
 use plimsoll_advice::volume::{STALE_MS, Volume, volumes_of};
 use plimsoll_advice::words::span;
-use plimsoll_client::{AdminError, Client, ClusterStatusResponse, ListAlertsResponse, Reason, SpuStatus};
+use plimsoll_client::{
+    AdminError, AlertState, AlertStatus, Client, ClusterStatusResponse, ListAlertsResponse, Reason, SpuStatus,
+};
 use plimsoll_host::Host;
 use plimsoll_proto::numbers::millis;
 
@@ -147,6 +149,14 @@ impl Figures {
 
     pub(crate) fn is_led(&self) -> bool {
         is_led(&self.status)
+    }
+
+    /// Leaves out the alert that always fires.
+    pub(crate) fn firing(&self) -> impl Iterator<Item = &AlertStatus> {
+        self.alerts.iter().flat_map(|listed| &listed.alerts).filter(|status| {
+            status.state() == AlertState::Firing
+                && status.alert.as_ref().is_some_and(|alert| alert.code != Code::Watchdog.name())
+        })
     }
 
     /// The next steps of the cluster against a volume that fills.

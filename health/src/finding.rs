@@ -60,6 +60,9 @@ pub struct Case {
     pub since_ms: Option<u64>,
     #[serde(skip)]
     pub subject: Subject,
+    /// Everything that it concerns, such as the topic of a partition and the volume for which that waits.
+    #[serde(skip)]
+    places: Vec<Subject>,
     /// Its name in a sentence, such as "node 1" or "orders".
     #[serde(skip)]
     owner: String,
@@ -105,6 +108,15 @@ impl Finding {
         let part = Self::new(Code::named(self.code)?, members)?;
         Some(Self { muted_until_ms: self.muted_until_ms, caused_by: self.caused_by, ..part })
     }
+}
+
+/// The findings that concern one of these places, worded for them only, and the causes of those findings.
+pub fn findings_about(all: &[Finding], places: &[Subject]) -> Vec<Finding> {
+    let own =
+        |finding: &Finding| finding.about(|case| case.places.iter().any(|place| places.contains(place)));
+    let causes: Vec<&str> = all.iter().filter_map(|finding| own(finding)?.caused_by).collect();
+    let cause = |finding: &Finding| causes.contains(&finding.code).then(|| finding.clone());
+    all.iter().filter_map(|finding| own(finding).or_else(|| cause(finding))).collect()
 }
 
 /// A member of a finding, as a rule describes it. See [`Case`].
@@ -201,7 +213,10 @@ impl Occurrence {
         let next = crate::typed::filled(self.code.page().next, &self.names);
         let way_out = self.way_out.unwrap_or_else(|| self.code.wording().way_out.to_owned());
         let way_out = if way_out.ends_with(':') { format!("{way_out} {next}") } else { way_out };
-        Case { name, detail, way_out, since_ms, subject: self.subject, owner, next }
+        let mut places = self.places;
+        places.push(self.subject.clone());
+        places.extend(topic.map(|topic| Subject::Topic(topic.to_owned())));
+        Case { name, detail, way_out, since_ms, subject: self.subject, places, owner, next }
     }
 }
 

@@ -28,7 +28,7 @@ pub mod words;
 pub use alerting::{Alerting, DELAY_MIN, Urgency};
 pub use code::{Page, Severity, runbook};
 pub use codes::{CODES, Code};
-pub use finding::{Case, Finding, Incident, Verdict, incidents, verdict};
+pub use finding::{Case, Finding, Incident, Verdict, findings_about, incidents, verdict};
 pub use judgement::{Alarm, Judgement};
 pub use rules::{Picture, findings, take_own_answer};
 pub use subject::Subject;

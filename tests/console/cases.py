@@ -65,8 +65,8 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
     overview = page.tab()
 
     producer = rig.feed("clicks", "x" * 4095, 64_000, 1000)
-    page.wait("#verdict", f"disk of node {spu} will be full in")
-    page.wait(".cause", "Topic clicks takes")
+    page.wait("#verdict", f"disk of node {spu}")
+    page.wait(".cause", "clicks")
     page.wait("#totals", "MiB/s")
     page.wait("#findings", "DISK_NEARFULL")
     page.look(1200, 1040)
@@ -76,7 +76,7 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
     fill(rig.dir / f"spu-{spu}")
     page.wait(".level", "read-only")
     page.wait("#verdict", f"CriticalThe disk of node {spu} is full.")
-    page.wait("#findings", "What to do")
+    page.wait("#DISK_FULL", "go on by themselves")
     producer.kill()
     rig.shot("full")
 
@@ -107,7 +107,7 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
     page.switch(overview)
     for other in {1, 2, 3} - {spu}:
         rig.run(f"spu online {other}")
-    page.wait("#verdict", "HealthyNothing is wrong")
+    page.wait("h1", "Healthy")
     assert page.run("return window.notReloaded")
     rig.shot("healthy")
 
@@ -132,7 +132,7 @@ def with_every_disk_full_a_user_logs_in_and_deletes_a_topic(rig: Rig) -> None:
         (True, True, "Strict")
     ]
     until("two full disks", lambda: page.text(".level").count("read-only") == 2)
-    page.wait(".cause", "Other files take")
+    page.wait(".cause", "Other programs' files")
     page.open(f"{url}/topic?name=old")
     page.follow("Delete")
     page.wait("#dry-run", "16000 records")

@@ -11,6 +11,7 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
+import page_cases  # noqa: F401
 from cases import CASES, LONG_CASES
 from rig import Rig
 from testbed.disks import MountError

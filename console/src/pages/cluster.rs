@@ -8,7 +8,7 @@ use plimsoll_advice::mirrors::{COLUMNS, MirrorStatus};
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::words::{self, hex, span};
 use plimsoll_client::{
-    AlertState, ControllerStatus, ListAlertsResponse, ProcessFacts, SpuDuty, SpuId, SpuInfo, SpuState,
+    AlertState, AlertStatus, ControllerStatus, ProcessFacts, SpuDuty, SpuId, SpuInfo, SpuState,
 };
 use plimsoll_host::config::ByteSize;
 
@@ -62,7 +62,7 @@ async fn page(visit: &Visit) -> Answer<Page> {
         section {
             h2 { "Alerts" }
             @match &figures.alerts {
-                Some(listed) => (alerts(listed, visit.now_ms())),
+                Some(listed) => (alerts(listed.alerts.iter(), listed.receivers.len(), visit.now_ms())),
                 None => p.dim { (NEEDS_LEADER) },
             }
         }
@@ -220,8 +220,12 @@ fn moves(visit: &Visit, plan: &MovePlan) -> Markup {
     }
 }
 
-fn alerts(listed: &ListAlertsResponse, now_ms: u64) -> Markup {
-    let rows = listed.alerts.iter().filter_map(|status| {
+pub(super) fn alerts<'a>(
+    alerts: impl Iterator<Item = &'a AlertStatus>,
+    receivers: usize,
+    now_ms: u64,
+) -> Markup {
+    let rows = alerts.filter_map(|status| {
         let alert = status.alert.as_ref()?;
         let (tone, state) = match status.state() {
             // It shows receivers that notifications arrive.
@@ -237,13 +241,13 @@ fn alerts(listed: &ListAlertsResponse, now_ms: u64) -> Markup {
                 td { (line(&alert.code)) }
                 td.name { (line(&alert.subject)) }
                 td { (span(now_ms.saturating_sub(alert.since_ms))) " ago" }
-                td { (status.sent.len()) " of " (listed.receivers.len()) }
+                td { (status.sent.len()) " of " (receivers) }
             }
         })
     });
     html! {
         (first_rows("alerts", &["State", "Code", "Subject", "Began", "Receivers notified"], rows, "There is no alert."))
-        @if listed.receivers.is_empty() {
+        @if receivers == 0 {
             p.dim id="nobody" { "Nobody is notified: the controllers have neither " code { "alertmanager" } " nor " code { "webhook" } " set." }
         }
     }

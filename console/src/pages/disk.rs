@@ -2,22 +2,14 @@
 
 use maud::{Markup, html};
 use plimsoll_advice::forecast::SOON_MS;
-use plimsoll_advice::taken::Taken;
 use plimsoll_advice::volume::Volume;
 use plimsoll_advice::words::span;
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::hold::because;
 
-use crate::links;
-use crate::parts::{Tone, per_mille, percent, rate, size, tag};
+use crate::parts::{Tone, per_mille, percent, rate, tag};
 
 /// The present rate says nothing about later times.
 const HORIZON_MS: u64 = 30 * 86_400_000;
-
-/// The name that findings and commands have.
-pub(super) fn name(volume: &Volume) -> String {
-    format!("spu {} {}", volume.spu, volume.path)
-}
 
 pub(super) fn tone(volume: &Volume, is_old: bool) -> Tone {
     match volume.level {
@@ -49,26 +41,22 @@ pub(super) fn level(volume: &Volume, is_old: bool) -> Markup {
     }
 }
 
-/// Answers the first question about a disk: how long will it last? Also gives the end of a sentence about the disk.
-pub(super) fn outlook(volume: &Volume, is_old: bool) -> (String, String) {
-    let (label, sentence) = match (volume.level, volume.time_to_full_ms) {
-        _ if is_old => ("No recent figures", "has no recent figures"),
-        (Some("failed"), _) => ("Failed", "has failed"),
-        (Some("read-only"), _) if volume.drill_ms.is_some() => ("Full in a drill", "acts as full in a drill"),
-        (Some("read-only"), _) if volume.hold_ms.is_some() => ("On hold", "has room again, and is on hold"),
-        (Some("read-only"), _) => ("Full", "is full"),
-        _ if !volume.refused_topic_ids.is_empty() => ("Refuses a topic", "refuses a topic"),
-        (_, Some(ms)) if ms <= SOON_MS => {
-            return (format!("Full in {}", span(ms)), format!("will be full in {}", span(ms)));
-        }
-        (Some("normal"), Some(ms)) if ms <= HORIZON_MS => {
-            return (format!("Lasts about {}", span(ms)), format!("lasts {}", span(ms)));
-        }
-        (Some("normal"), _) if !volume.forecast_known => ("Time left not known yet", "has no forecast yet"),
-        (Some("normal"), _) => ("Not filling", "is not filling"),
-        _ => ("Nearly full", "is nearly full"),
+/// Answers the first question about a disk: how long will it last?
+pub(super) fn outlook(volume: &Volume, is_old: bool) -> String {
+    let label = match (volume.level, volume.time_to_full_ms) {
+        _ if is_old => "No recent figures",
+        (Some("failed"), _) => "Failed",
+        (Some("read-only"), _) if volume.drill_ms.is_some() => "Full in a drill",
+        (Some("read-only"), _) if volume.hold_ms.is_some() => "On hold",
+        (Some("read-only"), _) => "Full",
+        _ if !volume.refused_topic_ids.is_empty() => "Refuses a topic",
+        (_, Some(ms)) if ms <= SOON_MS => return format!("Full in {}", span(ms)),
+        (Some("normal"), Some(ms)) if ms <= HORIZON_MS => return format!("Lasts about {}", span(ms)),
+        (Some("normal"), _) if !volume.forecast_known => "Time left not known yet",
+        (Some("normal"), _) => "Not filling",
+        _ => "Nearly full",
     };
-    (label.to_owned(), sentence.to_owned())
+    label.to_owned()
 }
 
 pub(super) fn bar(volume: &Volume) -> Markup {
@@ -103,37 +91,6 @@ pub(super) fn legend() -> Markup {
             li.mark.reclaim { "from here on: reclaims" }
             li.mark.throttle { "limits the growth of topics" }
             li.mark.read-only { "refuses records" }
-        }
-    }
-}
-
-/// The name of a topic, as a link if the topic has a page.
-pub(super) fn link(topic: &Taken) -> Markup {
-    html! {
-        @if topic.is_listed { a href=(links::topic(&topic.topic)) { (topic.topic) } } @else { (topic.topic) }
-    }
-}
-
-/// Names what fills a volume. `topics` has the largest first.
-pub(super) fn cause(volume: &Volume, topics: &[Taken]) -> Markup {
-    let written: u64 = topics.iter().map(|topic| topic.fill_bytes_per_s).sum();
-    let fastest = topics.iter().max_by_key(|topic| topic.fill_bytes_per_s).filter(|_| written > 0);
-    let others = volume.others_bytes.unwrap_or(0);
-    html! {
-        span.cause {
-            @match topics.first().filter(|largest| largest.disk_bytes >= others) {
-                Some(largest) => { "Topic " (link(largest)) " takes " (size(largest.disk_bytes)) },
-                None => { "Other files take " (size(others)) },
-            }
-            @if let Some(fastest) = fastest {
-                @let is_same = fastest.topic == topics[0].topic && fastest.disk_bytes >= others;
-                @if is_same { " and gets " } @else { "; topic " (link(fastest)) " gets " }
-                (per_mille(fastest.fill_bytes_per_s, written) / 10) " % of the writes"
-            }
-            "."
-            @for refused in topics.iter().filter(|topic| topic.refused) {
-                " The disk refuses topic " (link(refused)) (because(&refused.refusal)) "."
-            }
         }
     }
 }

@@ -1,33 +1,23 @@
-//! The findings of `cluster health`, with their remedies.
+//! The findings of `cluster health`, in its words.
 
 use maud::{Markup, html};
-use plimsoll_advice::health::{Code, Finding, Incident, Severity, incidents};
-use plimsoll_advice::volume::Volume;
+use plimsoll_advice::health::{Finding, Incident, Severity, Subject, findings_about, incidents};
 use plimsoll_advice::words::span;
 
-use super::disk;
 use crate::parts::{Tone, tag};
 use crate::text::{block, line, prose};
+use crate::visit::Visit;
 
 const MEMBERS_MAX: usize = 10;
 
-/// The first finding is open, unless it is only a note.
-pub(super) fn list<'a>(
-    findings: impl Iterator<Item = &'a Finding>,
-    volumes: &[Volume],
-    now_ms: u64,
-) -> Markup {
-    html! { @for (at, incident) in incidents(findings).iter().enumerate() { (one(incident, volumes, at == 0, now_ms)) } }
+pub(super) fn list(findings: &[Finding], now_ms: u64) -> Markup {
+    html! { @for incident in incidents(findings) { (one(&incident, now_ms)) } }
 }
 
-/// Calls a volume at the beginning of a text as the pages do. The path stays if its node has several.
-pub(super) fn short(text: &str, volumes: &[Volume]) -> String {
-    let is_alone = |volume: &Volume| volumes.iter().filter(|other| other.spu == volume.spu).count() == 1;
-    let renamed = volumes.iter().find_map(|volume| {
-        let rest = text.strip_prefix(&disk::name(volume)).filter(|_| is_alone(volume))?;
-        Some(format!("Disk of node {}{rest}", volume.spu))
-    });
-    line(renamed.as_deref().unwrap_or(text))
+/// The beginning of the page of a disk, topic or group. Empty for a user who may not describe the cluster.
+pub(super) fn about(visit: &Visit, places: &[Subject]) -> Markup {
+    let own = visit.figures().map(|figures| findings_about(&figures.findings, places)).unwrap_or_default();
+    html! { @if !own.is_empty() { section id="findings" aria-label="What is wrong" { (list(&own, visit.now_ms())) } } }
 }
 
 fn severity_tag(severity: Severity) -> Markup {
@@ -39,41 +29,33 @@ fn severity_tag(severity: Severity) -> Markup {
     tag(tone, severity.name())
 }
 
-fn one(incident: &Incident<'_>, volumes: &[Volume], is_first: bool, now_ms: u64) -> Markup {
+fn one(incident: &Incident<'_>, now_ms: u64) -> Markup {
     let finding = incident.cause;
+    let others = finding.members.get(1..).unwrap_or_default();
     html! {
-        details.card.finding id=(finding.code) open[is_first && incident.severity() != Severity::Note] {
-            summary {
-                (severity_tag(incident.severity())) " " strong { (finding.code) }
-                @if let Some(since) = finding.since_ms { span.dim { " for " (span(now_ms.saturating_sub(since))) } }
-                span.summary { (short(&finding.summary, volumes)) }
+        article.card.finding id=(finding.code) {
+            p.dim {
+                (severity_tag(incident.severity())) " " (finding.code)
+                @if let Some(since) = finding.since_ms { ", for " (span(now_ms.saturating_sub(since))) }
             }
-            // The summary has already named a single member.
-            @if finding.members.len() > 1 {
-                ul {
-                    @for member in finding.members.iter().take(MEMBERS_MAX) {
-                        li { (short(&member.name, volumes)) ": " (line(&member.detail)) }
-                    }
-                    @if finding.members.len() > MEMBERS_MAX {
-                        li { "and " (finding.members.len() - MEMBERS_MAX) " more" }
-                    }
-                }
+            p { strong { (line(&finding.title)) } " " (line(&finding.effect)) }
+            p.cause { (prose(&finding.cause)) }
+            @match finding.way_out.strip_suffix(&finding.next) {
+                Some(step) => { p { (prose(step)) } pre.command { (block(&finding.next)) } },
+                None => p { (prose(&finding.way_out)) },
             }
-            @if !incident.consequences.is_empty() {
-                p { strong { "It causes:" } }
-                ul {
-                    @for consequence in &incident.consequences {
-                        li id=(consequence.code) {
-                            (severity_tag(consequence.severity)) " " (consequence.code) ": " (short(&consequence.summary, volumes))
+            @if !others.is_empty() || !incident.consequences.is_empty() {
+                details {
+                    summary.dim { "Details" }
+                    ul {
+                        @for member in others.iter().take(MEMBERS_MAX) { li { (line(&member.name)) ": " (prose(&member.detail)) } }
+                        @if others.len() > MEMBERS_MAX { li { "and " (others.len() - MEMBERS_MAX) " more" } }
+                        @for consequence in &incident.consequences {
+                            li id=(consequence.code) { (severity_tag(consequence.severity)) " " (prose(&consequence.summary)) }
                         }
                     }
                 }
             }
-            @if let Some(page) = Code::named(finding.code).map(Code::page) {
-                p.dim { (prose(page.effect)) }
-                p { strong { "What to do: " } (prose(page.remedy)) }
-            }
-            pre.command { (block(&finding.next)) }
         }
     }
 }

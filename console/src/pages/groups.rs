@@ -7,14 +7,15 @@ use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 use plimsoll_advice::groups::{Described, Read, unserved};
+use plimsoll_advice::health;
 use plimsoll_advice::jobs::Jobs;
 use plimsoll_advice::lags::Lag;
 use plimsoll_advice::words::span;
 use plimsoll_client::{GroupInfo, Operation};
 use plimsoll_proto::access::Resource;
 
-use super::Asked;
 use super::past::Past;
+use super::{Asked, findings};
 use crate::expiry::{LAG_COLUMNS, RoomLimit, lag_cells};
 use crate::layout::{Page, Section};
 use crate::links;
@@ -138,6 +139,7 @@ fn page(visit: &Visit, group: &Described, past: &Past, asked: &Asked) -> Page {
                 }
             }
         }
+        (findings::about(visit, &[health::Subject::Group(name.to_owned())]))
         @if lost > 0 { p.notice.bad id="deleted" { "The group has lost " (counted(lost, "record")) " to deletions before it could read them." } }
         dl.card.figures id="sizes" {
             (figure(if group.is_queue { "Backlog" } else { "Unread records" }, unread(group)))

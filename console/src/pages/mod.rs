@@ -1,4 +1,4 @@
-//! One module for each page. `disk`, `chart` and `findings` have parts that the overview and the page of a volume share.
+//! One module for each page. `disk`, `chart` and `findings` have parts that several pages share.
 //! `past` and `plot` show traffic and lag over time.
 
 mod chart;

@@ -1,28 +1,23 @@
-//! The first page: is all well, and if not, which disk fills, why, and what to do.
+//! The first page: the verdict of `cluster health` with its findings, and all disks.
 
 use axum::extract::Query;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
-use plimsoll_advice::health::{Verdict, verdict};
-use plimsoll_advice::taken::taken;
+use plimsoll_advice::health::{Verdict, incidents, verdict};
 use plimsoll_advice::volume::{Volume, why};
 use plimsoll_client::SpuState;
 use plimsoll_proto::access::Resource;
 
 use super::past::Past;
-use super::{Asked, disk, findings};
+use super::{Asked, cluster, disk, findings};
 use crate::figures::{Figures, Trouble};
 use crate::layout::{Page, Section};
 use crate::links;
 use crate::parts::{Tone, UNKNOWN, figure, rate, size};
 use crate::session::Answer;
-use crate::stock::Stock;
-use crate::text::{count, line};
+use crate::text::{capital, count, line};
 use crate::timeline::Subject;
 use crate::visit::Visit;
-
-/// Number of volumes that get a sentence about what fills them. Each costs a pass over all replicas.
-const EXPLAINED_MAX: usize = 4;
 
 pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
     if !visit.sees_cluster() {
@@ -33,27 +28,28 @@ pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
 
 async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     let figures = visit.figures()?;
-    let is_pressing = |volume: &Volume| disk::is_pressing(volume, visit.look.is_old(volume));
     let mut volumes: Vec<&Volume> = figures.volumes.iter().collect();
-    volumes.sort_by_key(|volume| !is_pressing(volume));
-    let pressing = volumes.iter().copied().filter(|volume| is_pressing(volume));
-    let worst = pressing.min_by_key(|volume| {
-        (disk::tone(volume, false) != Tone::Bad, volume.time_to_full_ms.unwrap_or(u64::MAX))
-    });
-    let stock = if worst.is_some() { Some(visit.session.stock().await) } else { None };
+    volumes.sort_by_key(|volume| !disk::is_pressing(volume, visit.look.is_old(volume)));
     let past = Past::ask(visit, Subject::Cluster, Resource::Cluster, &asked.period).await;
-    let (tone, word) = match verdict(&figures.findings) {
-        _ if matches!(visit.look.trouble, Some(Trouble::Silent(_))) => (Tone::Plain, "Unknown"),
-        Verdict::Ok if worst.is_some() => (Tone::Warn, "Filling"),
-        Verdict::Ok => (Tone::Good, "Healthy"),
-        Verdict::Degraded => (Tone::Warn, "Degraded"),
-        Verdict::Critical => (Tone::Bad, "Critical"),
+    let firing = figures.firing().count();
+    let (tone, word) = match (verdict(&figures.findings), firing) {
+        _ if matches!(visit.look.trouble, Some(Trouble::Silent(_))) => (Tone::Plain, "Unknown".to_owned()),
+        (Verdict::Ok, 0) => (Tone::Good, "Healthy".to_owned()),
+        (Verdict::Ok, 1) => (Tone::Warn, "1 alert fires".to_owned()),
+        (Verdict::Ok, _) => (Tone::Warn, format!("{firing} alerts fire")),
+        (Verdict::Degraded, _) => (Tone::Warn, "Degraded".to_owned()),
+        (Verdict::Critical, _) => (Tone::Bad, "Critical".to_owned()),
     };
     let body = html! {
         section class={ "verdict " (tone.class()) } id="verdict" {
             div {
                 h1 { (word) }
-                p { (headline(figures, tone, worst)) }
+                @match (tone, incidents(&figures.findings).first()) {
+                    (Tone::Plain, _) => p { "This is the last state that the console saw." },
+                    (_, Some(worst)) => p { (line(&worst.cause.title)) " " (line(&worst.cause.effect)) },
+                    (Tone::Good, None) => p { "Nothing is wrong." },
+                    (_, None) => {},
+                }
             }
             (totals(figures))
         }
@@ -61,18 +57,20 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
             section id="disks" {
                 h2 { "Disks" }
                 div.card {
-                    @for (at, volume) in volumes.iter().enumerate() {
-                        (row(visit, volume, stock.as_deref().filter(|_| at < EXPLAINED_MAX && is_pressing(volume))))
-                    }
+                    @for volume in &volumes { (row(visit, volume)) }
                     @if volumes.is_empty() { p.dim { "No storage node is registered." } } @else { (disk::legend()) }
                 }
             }
             @if !figures.findings.is_empty() {
                 section.pressing[tone != Tone::Good] id="findings" {
                     h2 { @if tone == Tone::Good { "Notes" } @else { "What is wrong" } }
-                    (findings::list(figures.findings.iter(), &figures.volumes, visit.now_ms()))
+                    (findings::list(&figures.findings, visit.now_ms()))
                 }
             }
+        }
+        @if firing > 0 {
+            @let receivers = figures.alerts.as_ref().map_or(0, |listed| listed.receivers.len());
+            section id="firing" { h2 { "Alerts that fire" } (cluster::alerts(figures.firing(), receivers, visit.now_ms())) }
         }
         (past.traffic("/", ""))
         @if !figures.events.is_empty() {
@@ -83,23 +81,7 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
             }
         }
     };
-    Ok(Page::live(Section::Overview, word, body))
-}
-
-fn headline(figures: &Figures, tone: Tone, worst: Option<&Volume>) -> Markup {
-    html! {
-        @match (tone, worst, figures.findings.first()) {
-            (Tone::Plain, _, _) => "This is the last state that the console saw.",
-            (_, Some(volume), _) => {
-                "The "
-                a href=(links::volume(volume)) { "disk of node " (volume.spu) }
-                " " (disk::outlook(volume, false).1) "."
-            },
-            (Tone::Warn | Tone::Bad, None, Some(finding)) => (findings::short(&finding.summary, &figures.volumes)),
-            _ if figures.volumes.iter().any(|volume| !volume.forecast_known) => "Nothing is wrong. It is not known yet how long the disks last.",
-            _ => "Nothing is wrong, and no disk is about to fill.",
-        }
-    }
+    Ok(Page::live(Section::Overview, &word, body))
 }
 
 fn totals(figures: &Figures) -> Markup {
@@ -117,18 +99,18 @@ fn totals(figures: &Figures) -> Markup {
     }
 }
 
-fn row(visit: &Visit, volume: &Volume, stock: Option<&Stock>) -> Markup {
+fn row(visit: &Visit, volume: &Volume) -> Markup {
     let is_old = visit.look.is_old(volume);
     let tone = disk::tone(volume, is_old);
     html! {
         article class={ "disk " (tone.class()) } id={ "volume-" (volume.volume_id) } {
             div.spread {
                 h3 { a href=(links::volume(volume)) { "Node " (volume.spu) } " " (disk::level(volume, is_old)) }
-                strong.outlook { (disk::outlook(volume, is_old).0) }
+                strong.outlook { (disk::outlook(volume, is_old)) }
             }
             (disk::bar(volume))
             div.spread.dim {
-                span.path { (line(&disk::name(volume))) }
+                span.path { (line(&volume.path)) }
                 @if volume.level.is_some() {
                     span {
                         (size(volume.free_bytes)) " free of " (size(volume.capacity_bytes))
@@ -137,14 +119,8 @@ fn row(visit: &Visit, volume: &Volume, stock: Option<&Stock>) -> Markup {
                     }
                 }
             }
-            @if let Some(stock) = stock {
-                p.spread {
-                    (disk::cause(volume, &taken(&stock.sizes, std::slice::from_ref(volume), &stock.image)))
-                    a.button.primary href=(links::volume(volume)) { "Make room" }
-                }
-            } @else if !why(volume).is_empty() {
-                p.dim { (line(&why(volume))) }
-            }
+            @if !why(volume).is_empty() { p.dim { (capital(&line(&why(volume)))) "." } }
+            @if disk::is_pressing(volume, is_old) { p { a.button.primary href=(links::volume(volume)) { "Make room" } } }
         }
     }
 }

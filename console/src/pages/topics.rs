@@ -7,7 +7,7 @@ use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 use plimsoll_advice::groups::{Described, unserved};
-use plimsoll_advice::health::Code;
+use plimsoll_advice::health;
 use plimsoll_advice::settings;
 use plimsoll_advice::sizes::Size;
 use plimsoll_advice::words::span;
@@ -16,8 +16,8 @@ use plimsoll_host::config::Span;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::group::is_internal;
 
-use super::Asked;
 use super::past::Past;
+use super::{Asked, findings};
 use crate::layout::{Page, Section};
 use crate::links;
 use crate::parts::{
@@ -27,7 +27,7 @@ use crate::parts::{
 use crate::problem::Problem;
 use crate::session::Answer;
 use crate::stock::Stocked;
-use crate::text::{capital, count, counted, line};
+use crate::text::{count, counted, line};
 use crate::timeline::Subject;
 use crate::visit::Visit;
 
@@ -132,7 +132,6 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     let past = Past::ask(visit, Subject::Topic(topic_id), Resource::Topic(name), &asked.period);
     let (groups, past, records) =
         tokio::join!(visit.session.consumers(topic_id), past, records(visit, topic_id, topic));
-    let held = held_notice(visit, info).await;
     let columns = ["Partition", "Leader", "Replicas", "In sync", "First offset", "Next offset", "Size"];
     let body = html! {
         div.spread id="title" {
@@ -148,6 +147,7 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
                 }
             }
         }
+        (findings::about(visit, &[health::Subject::Topic(name.to_owned())]))
         (origin(info, visit.now_ms()))
         @if topic.config.is_protected {
             p.notice.plain id="protected" {
@@ -158,7 +158,6 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
                 }
             }
         }
-        (held)
         (warning("missing", &stock.missing))
         dl.card.figures id="sizes" {
             (figure("Size and limit", against_limit(topic)))
@@ -198,19 +197,6 @@ async fn records(visit: &Visit, id: TopicId, topic: &Stocked) -> String {
         && !is_internal(&topic.name);
     let counted = if can_count { visit.session.count_records(id, topic).await } else { None };
     counted.map_or_else(|| format!("at most {}", count(offsets)), count)
-}
-
-/// Names the group whose unread records fill the topic, or soon will.
-async fn held_notice(visit: &Visit, topic: &TopicInfo) -> Markup {
-    if !topic.config.is_some_and(|config| config.keeps_unread) {
-        return html! {};
-    }
-    let look = visit.session.look().await;
-    let findings = look.figures.iter().flat_map(|figures| &figures.findings);
-    let held = findings
-        .filter(|finding| matches!(Code::named(finding.code), Some(Code::TopicFull | Code::TopicNearLimit)));
-    let member = held.flat_map(|finding| &finding.members).find(|member| member.name == topic.name);
-    warning("held", &member.map_or_else(String::new, |member| capital(&line(&member.detail)) + "."))
 }
 
 /// Tells that a mirror fills the topic, or has filled it.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
+use plimsoll_advice::health::Subject;
 use plimsoll_advice::reclaim::Chosen;
 use plimsoll_advice::remedies::{self, Measure, Remedy};
 use plimsoll_advice::savings::{self, Saving};
@@ -23,7 +24,7 @@ use crate::expiry::{LAG_COLUMNS, RoomLimit, lag_cells};
 use crate::figures::Figures;
 use crate::layout::{Page, Section};
 use crate::links;
-use crate::parts::{UNKNOWN, figure, meter, rate, size, table, warning};
+use crate::parts::{Tone, UNKNOWN, figure, meter, rate, size, table, tag, warning};
 use crate::problem::Problem;
 use crate::session::{Answer, in_time};
 use crate::stock::Stock;
@@ -91,14 +92,15 @@ async fn page(visit: &Visit, asked: &VolumeQuery) -> Answer<Page> {
         .find(|it| it.spu == asked.spu && it.volume_id == asked.id)
         .ok_or_else(unknown)?;
     let (detail, stock) = tokio::join!(detail(visit, asked), visit.session.stock());
-    let (detail, is_old, name) = (detail?, visit.look.is_old(volume), disk::name(volume));
+    let detail = detail?;
+    let is_old = visit.look.is_old(volume);
     let topics = taken(&stock.sizes, std::slice::from_ref(volume), &stock.image);
-    let own: Vec<_> =
-        figures.findings.iter().filter(|it| it.members.iter().any(|member| member.name == name)).collect();
+    let places = [Subject::Volume(volume.spu, volume.path.clone()), Subject::Node(volume.spu)];
     let title = format!("Disk of node {}", volume.spu);
     let body = html! {
-        div id="title" { h1 { (title) " " (disk::level(volume, is_old)) } p.dim.path { (line(&name)) } }
-        (state(figures, volume, is_old, &topics))
+        div id="title" { h1 { (title) " " (disk::level(volume, is_old)) } p.dim.path { (line(&volume.path)) } }
+        (findings::about(visit, &places))
+        (state(figures, volume, is_old))
         div.columns id="columns" {
             section id="history" {
                 h2 { "Free space in the last hour" }
@@ -112,14 +114,11 @@ async fn page(visit: &Visit, asked: &VolumeQuery) -> Answer<Page> {
         (warning("missing", &stock.sizes.missing(|spu| spu.0 == volume.spu)))
         (fillers(visit, &stock, &topics))
         (readers(figures, &topics, &visit.session.client.metadata()))
-        @if !own.is_empty() {
-            section id="findings" { h2 { "What is wrong" } (findings::list(own.into_iter(), &figures.volumes, visit.now_ms())) }
-        }
     };
     Ok(Page::live(Section::Overview, &title, body))
 }
 
-fn state(figures: &Figures, volume: &Volume, is_old: bool, topics: &[Taken]) -> Markup {
+fn state(figures: &Figures, volume: &Volume, is_old: bool) -> Markup {
     let coming = if is_old { &[][..] } else { figures.coming(volume) };
     let known = |bytes: Option<u64>| {
         html! {
@@ -128,7 +127,7 @@ fn state(figures: &Figures, volume: &Volume, is_old: bool, topics: &[Taken]) -> 
     };
     html! {
         section class={ "card disk " (disk::tone(volume, is_old).class()) } id="state" {
-            p.spread { strong.outlook { (disk::outlook(volume, is_old).0) } @if !is_old { (disk::cause(volume, topics)) } }
+            p { strong.outlook { (disk::outlook(volume, is_old)) } }
             (disk::bar(volume))
             (disk::legend())
             dl.figures id="sizes" {
@@ -223,7 +222,10 @@ fn fillers(visit: &Visit, stock: &Stock, topics: &[Taken]) -> Markup {
         let topic = taken.topic.as_str();
         html! {
             tr id={ (list) "-" (links::encoded(topic)) } {
-                td.name { (disk::link(taken)) }
+                td.name {
+                    @if taken.is_listed { a href=(links::topic(topic)) { (topic) } } @else { (topic) }
+                    @if taken.refused { " " (tag(Tone::Bad, "refused")) }
+                }
                 td { (amount) }
                 td.end {
                     @if !is_internal(topic) && stock.topic(topic).is_some_and(|it| !it.config.is_protected) {
