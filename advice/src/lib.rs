@@ -31,6 +31,7 @@ pub mod sizes;
 pub mod status;
 mod stops;
 pub mod taken;
+pub mod timeline;
 pub mod trim;
 pub mod volume;
 

@@ -26,7 +26,6 @@ mod sessions;
 mod sign_on;
 mod stock;
 mod text;
-mod timeline;
 mod visit;
 
 use std::sync::Arc;

@@ -7,6 +7,7 @@ use plimsoll_advice::groups::{self, Described};
 use plimsoll_advice::mirrors::{self, MirrorStatus};
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::sizes::count_records;
+use plimsoll_advice::timeline::{Period, Subject, Timeline};
 use plimsoll_advice::words::hex;
 use plimsoll_client::{ChangeAccessResponse, Client, GroupInfo, Invalid, TopicId, TransactionInfo};
 use plimsoll_host::Host;
@@ -21,7 +22,6 @@ use crate::problem::Problem;
 use crate::recent::Recent;
 use crate::records::search::Results;
 use crate::stock::{Stock, Stocked};
-use crate::timeline::{Period, Subject, Timeline};
 
 /// A page does not wait longer for coordinators and leaders.
 const ANSWER_MAX: Duration = Duration::from_secs(3);

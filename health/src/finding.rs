@@ -112,11 +112,21 @@ impl Finding {
 
 /// The findings that concern one of these places, worded for them only, and the causes of those findings.
 pub fn findings_about(all: &[Finding], places: &[Subject]) -> Vec<Finding> {
-    let own =
-        |finding: &Finding| finding.about(|case| case.places.iter().any(|place| places.contains(place)));
-    let causes: Vec<&str> = all.iter().filter_map(|finding| own(finding)?.caused_by).collect();
-    let cause = |finding: &Finding| causes.contains(&finding.code).then(|| finding.clone());
-    all.iter().filter_map(|finding| own(finding).or_else(|| cause(finding))).collect()
+    let narrowed = |finding: &Finding, places: &[Subject]| {
+        finding.about(|case| case.places.iter().any(|place| places.contains(place)))
+    };
+    let own: Vec<Finding> = all.iter().filter_map(|finding| narrowed(finding, places)).collect();
+    let as_cause = |cause: &Finding| {
+        let consequences = own.iter().filter(|finding| finding.caused_by == Some(cause.code));
+        let cases = consequences.flat_map(|finding| &finding.members);
+        let mut links: Vec<Subject> = cases.flat_map(|case| case.places.clone()).collect();
+        let nodes: Vec<Subject> = links.iter().filter_map(Subject::spu).map(Subject::Node).collect();
+        links.extend(nodes);
+        // The deepest cause may lie elsewhere than its consequence.
+        (!links.is_empty()).then(|| narrowed(cause, &links).unwrap_or_else(|| cause.clone()))
+    };
+    let own_part = |whole: &Finding| own.iter().find(|part| part.code == whole.code).cloned();
+    all.iter().filter_map(|finding| own_part(finding).or_else(|| as_cause(finding))).collect()
 }
 
 /// A member of a finding, as a rule describes it. See [`Case`].

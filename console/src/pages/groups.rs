@@ -10,6 +10,7 @@ use plimsoll_advice::groups::{Described, Read, unserved};
 use plimsoll_advice::health;
 use plimsoll_advice::jobs::Jobs;
 use plimsoll_advice::lags::Lag;
+use plimsoll_advice::timeline::Subject;
 use plimsoll_advice::words::span;
 use plimsoll_client::{GroupInfo, Operation};
 use plimsoll_proto::access::Resource;
@@ -22,7 +23,6 @@ use crate::links;
 use crate::parts::{Tone, UNKNOWN, field, figure, paged, table, tag, unread, warning};
 use crate::session::Answer;
 use crate::text::{count, counted, line};
-use crate::timeline::Subject;
 use crate::visit::Visit;
 
 /// Number of groups that the list asks one by one.

@@ -4,6 +4,7 @@ use axum::extract::Query;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
 use plimsoll_advice::health::{Verdict, incidents, verdict};
+use plimsoll_advice::timeline::Subject;
 use plimsoll_advice::volume::{Volume, why};
 use plimsoll_client::SpuState;
 use plimsoll_proto::access::Resource;
@@ -16,7 +17,6 @@ use crate::links;
 use crate::parts::{Tone, UNKNOWN, figure, rate, size};
 use crate::session::Answer;
 use crate::text::{capital, count, line};
-use crate::timeline::Subject;
 use crate::visit::Visit;
 
 pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use maud::{Markup, html};
+use plimsoll_advice::timeline::{Lack, Period, Subject, Timeline};
 use plimsoll_advice::words::span;
 use plimsoll_client::{Operation, SpuId};
 use plimsoll_proto::access::Resource;
@@ -11,7 +12,6 @@ use super::plot::{Line, Unit, plot};
 use crate::links;
 use crate::parts::{first_rows, listed};
 use crate::text::line;
-use crate::timeline::{Lack, Period, Subject, Timeline};
 use crate::visit::Visit;
 
 /// The past of one subject, as one visitor may see it.

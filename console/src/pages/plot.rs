@@ -1,11 +1,11 @@
 //! The figures of a timeline as a chart, drawn on the server.
 
 use maud::{Markup, html};
+use plimsoll_advice::timeline::{Period, Step, Timeline};
 use plimsoll_advice::words::span;
 
 use crate::parts::{per_mille, rate};
 use crate::text::count;
-use crate::timeline::{Period, Step, Timeline};
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;

@@ -10,6 +10,7 @@ use plimsoll_advice::groups::{Described, unserved};
 use plimsoll_advice::health;
 use plimsoll_advice::settings;
 use plimsoll_advice::sizes::Size;
+use plimsoll_advice::timeline::Subject;
 use plimsoll_advice::words::span;
 use plimsoll_client::{Operation, PartitionId, PartitionInfo, SpuId, TopicId, TopicInfo};
 use plimsoll_host::config::Span;
@@ -28,7 +29,6 @@ use crate::problem::Problem;
 use crate::session::Answer;
 use crate::stock::Stocked;
 use crate::text::{count, counted, line};
-use crate::timeline::Subject;
 use crate::visit::Visit;
 
 /// The page of a topic up to this size counts its records.

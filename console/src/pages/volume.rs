@@ -187,6 +187,9 @@ fn room(visit: &Visit, volume: &Volume, detail: &Detail) -> Markup {
                     " For more room, remove other files, grow the disk, or add a node."
                 },
                 Ok(remedies) => (table("remedies", &["Change", "Frees about"], html! {
+                    @if let Some(bytes) = volume.others_bytes.filter(|bytes| *bytes > 0) {
+                        tr { td.name { "Remove other programs' files" } td { "up to " (size(bytes)) } }
+                    }
                     @for remedy in remedies {
                         tr {
                             td.name {

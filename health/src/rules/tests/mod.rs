@@ -544,6 +544,21 @@ fn a_finding_about_one_of_its_disks_has_the_words_of_that_disk() {
 }
 
 #[test]
+fn the_findings_about_a_topic_have_only_the_disk_that_refuses_it() {
+    let mut world = well();
+    for spu in &mut world.status.spus {
+        spu.volumes[0].level = DiskLevel::ReadOnly.into();
+    }
+    world.partition().leader = 2;
+    let about = |topic: &str| crate::findings_about(&world.findings(), &[Subject::Topic(topic.to_owned())]);
+    let found = about("orders");
+    let [incident] = &crate::incidents(&found)[..] else { panic!("{found:?}") };
+    assert_eq!(incident.cause.title, "The disk of node 2 is full.");
+    assert_eq!(incident.consequences[0].code, "PARTITION_REFUSES");
+    assert_eq!(about("clicks"), []);
+}
+
+#[test]
 fn a_hung_disk_is_dated_by_its_event_and_not_by_its_level() {
     let mut world = well();
     world.facts().since_ms = 131_000;

@@ -12,25 +12,25 @@ use plimsoll_proto::v1::{ListTimelineRequest, ListTimelineResponse};
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
-pub(crate) enum Subject {
+pub enum Subject {
     Cluster,
     Topic(TopicId),
     Group(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Period {
+pub enum Period {
     Hour,
     Day,
 }
 
 impl Period {
     /// Reads the word in the address of a page.
-    pub(crate) fn named(word: &str) -> Self {
+    pub fn named(word: &str) -> Self {
         if word == "day" { Self::Day } else { Self::Hour }
     }
 
-    pub(crate) fn ms(self) -> u64 {
+    pub fn ms(self) -> u64 {
         match self {
             Self::Hour => 3_600_000,
             Self::Day => 86_400_000,
@@ -40,7 +40,7 @@ impl Period {
 
 /// The reason why the sums lack a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lack {
+pub enum Lack {
     NoAnswer,
     /// The node has started later than others.
     ShortPast,
@@ -50,26 +50,26 @@ pub(crate) enum Lack {
 
 /// The means of one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Step {
+pub struct Step {
     /// Bytes per second in and out, or a lag in records and in milliseconds.
-    pub(crate) figures: [u64; 2],
+    pub figures: [u64; 2],
     /// False if the part of a node is missing. The true figures may then be larger.
-    pub(crate) is_complete: bool,
+    pub is_complete: bool,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Timeline {
-    pub(crate) step_ms: u64,
+pub struct Timeline {
+    pub step_ms: u64,
     /// The newest first. No node knows the time before the last one.
-    pub(crate) steps: Vec<Step>,
-    pub(crate) lacks: BTreeMap<Lack, Vec<SpuId>>,
+    pub steps: Vec<Step>,
+    pub lacks: BTreeMap<Lack, Vec<SpuId>>,
     /// The clients that write to a topic, each with the milliseconds since its last batch.
-    pub(crate) writers: BTreeMap<String, u64>,
+    pub writers: BTreeMap<String, u64>,
 }
 
 impl Timeline {
     /// Asks every node at the same time.
-    pub(crate) async fn ask(client: Client, host: Host, subject: Subject, period: Period) -> Self {
+    pub async fn ask(client: Client, host: Host, subject: Subject, period: Period) -> Self {
         let mut request = ListTimelineRequest { whole_day: period == Period::Day, ..Default::default() };
         match subject {
             Subject::Cluster => {}
@@ -137,7 +137,7 @@ impl Timeline {
     }
 
     /// The time that the steps cover.
-    pub(crate) fn known_ms(&self) -> u64 {
+    pub fn known_ms(&self) -> u64 {
         self.step_ms.saturating_mul(self.steps.len().try_into().unwrap_or(u64::MAX))
     }
 }
