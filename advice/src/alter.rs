@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use crate::loss::{self, Loss};
 use crate::typed::Typed;
+use crate::words::counted;
 use crate::{PlanError, settings, stops};
 
 /// A change that is checked and not made yet.
@@ -193,16 +194,20 @@ fn lowered(before: u64, after: u64) -> Option<u64> {
 /// Describes how many records are deleted, and when.
 fn deletes(loss: &Loss, before: &TopicConfig, after: &TopicConfig) -> String {
     let mut text = match loss.lost.records {
-        0 => format!("none of its {} records now", loss.of_records),
+        0 => format!("none of its {} now", counted(loss.of_records, "record")),
         lost => {
             let (bytes, of) = (ByteSize(loss.lost.bytes), ByteSize(loss.of_bytes));
-            format!("up to {lost} of its {} records ({bytes} of {of}) within a minute", loss.of_records)
+            format!(
+                "up to {lost} of its {} ({bytes} of {of}) within a minute",
+                counted(loss.of_records, "record")
+            )
         }
     };
     if loss.lost.partitions_unknown > 0 {
         let unknown = loss.lost.partitions_unknown;
         text.push_str(&format!(
-            " (not counted: what only the disks have of {unknown} partitions whose leader does not answer)"
+            " (not counted: what only the disks have of {} whose leader does not answer)",
+            counted(unknown, "partition")
         ));
     }
     format!("{text}{}; later: {}", loss.groups_in_words(), later_losses(before, after).join(", and "))

@@ -8,6 +8,7 @@ use plimsoll_proto::settings::minimum;
 use plimsoll_proto::topic::KafkaSettings;
 use plimsoll_proto::v1::TopicDefaults;
 
+use crate::words::counted;
 use crate::{PlanError, settings};
 
 /// A new topic with the defaults of the cluster.
@@ -65,7 +66,11 @@ pub fn planned_replicas(image: &MetadataImage, config: TopicConfig) -> Result<u3
     let (all, with_room) = (members(image.spus.values()), members(image.spus.values().filter(takes_part)));
     let replicas = if config.replicas == 0 { default_replicas(all) } else { config.replicas };
     let why = if config.min_in_sync > replicas {
-        format!("INVALID_ARGUMENT: --min-in-sync {} is more than the {replicas} replicas", config.min_in_sync)
+        format!(
+            "INVALID_ARGUMENT: --min-in-sync {} is more than the {}",
+            config.min_in_sync,
+            counted(replicas, "replica")
+        )
     } else if replicas > all {
         format!("NO_PLACEMENT: {replicas} replicas need as many nodes; there are {all}")
     } else if replicas > 0 && with_room == 0 {

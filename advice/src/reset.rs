@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::groups::name_of;
 use crate::place::Place;
 use crate::typed::Typed;
+use crate::words::counted;
 use crate::{ChangeSummary, PlanError, stops};
 
 pub struct Wanted {
@@ -77,7 +78,7 @@ pub async fn plan(
     let stored = match group.describe().await {
         Ok(described) if !described.members.is_empty() => {
             let members = described.members.len();
-            let why = format!("group {} has {members} members; stop them first", args.group);
+            let why = format!("group {} has {}; stop them first", args.group, counted(members, "member"));
             return Err(PlanError::Refused(why));
         }
         Ok(described) => Some(described.offsets),
@@ -157,7 +158,7 @@ fn done_behind(stored: &CommittedOffset, starts: &BTreeMap<PartitionId, Offset>)
 }
 
 fn text(group: &str, changes: &[ResetTo], is_new: bool) -> String {
-    let mut text = format!("group {group} in {} partitions", changes.len());
+    let mut text = format!("group {group} in {}", counted(changes.len(), "partition"));
     for change in changes {
         let from = change.from.map_or_else(|| "nothing".to_owned(), |from| from.to_string());
         text.push_str(&format!("\n  {}/{}: {from} -> {}", change.topic, change.partition, change.to));

@@ -252,7 +252,7 @@ pub fn why(volume: &Volume) -> String {
     if let Some(ms) = volume.hold_ms {
         parts.push(format!("held {}.{} s more", ms / 1000, ms % 1000 / 100));
     }
-    if volume.volume_state != "writable" && volume.recovery.is_none() {
+    if volume.volume_state != "writable" && !matches!(volume.level, Some("read-only" | "failed")) {
         parts.push(format!("{} in the cluster", volume.volume_state));
     }
     if volume.unreserved {
@@ -313,7 +313,7 @@ mod tests {
             time_to_full_ms: Some(1),
             ..volume(0)
         };
-        assert_eq!(why(&full), "disk full: bytes, write_offline in the cluster");
+        assert_eq!(why(&full), "disk full: bytes");
         let told = Volume { recovery: Some("takes records again with 3B more".to_owned()), ..full };
         assert_eq!(why(&told), "takes records again with 3B more");
         let healthy = |age| {

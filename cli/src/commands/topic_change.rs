@@ -18,6 +18,7 @@ use crate::exit::{Code, Failure, Outcome};
 use crate::known;
 use crate::limits;
 use crate::output::warn;
+use crate::words::counted;
 
 #[derive(Debug, Args)]
 pub(crate) struct AlterArgs {
@@ -177,8 +178,10 @@ pub(crate) async fn add_partitions(args: AddPartitionsArgs, host: &Host) -> Outc
         }
         warn(limits::warnings(&client, &[(args.name.clone(), topic.config.unwrap_or_default())]).await);
     } else if saturate::<usize>(args.to) < before {
-        let why =
-            format!("INVALID_ARGUMENT: the topic has {before} partitions; it can have more, but never fewer");
+        let why = format!(
+            "INVALID_ARGUMENT: the topic has {}; it can have more, but never fewer",
+            counted(before, "partition")
+        );
         return Err(Failure::new(Code::Failed, why));
     }
     let of = |verb: &str| format!("{verb} topic {}: partitions {before} -> {}", args.name, args.to);

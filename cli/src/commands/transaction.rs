@@ -15,6 +15,7 @@ use crate::exit::{Code, Failure, Outcome, remedy};
 use crate::output::{ShowArgs, one_cell, print, table};
 use crate::typed::Typed;
 use crate::words;
+use crate::words::counted;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TransactionCommand {
@@ -182,7 +183,7 @@ async fn abort(client: &Client, id: &str, change: ChangeArgs, host: &Host) -> Ou
     if found.state != "open" || !(change.dry_run || client.transactions().abort(id).await?) {
         return Err(Failure::new(Code::Failed, format!("transactional id {id} has no open transaction")));
     }
-    let what = format!("the transaction of {id} in {} partitions", found.partitions.len());
+    let what = format!("the transaction of {id} in {}", counted(found.partitions.len(), "partition"));
     Change::new(change, format!("abort {what}"), format!("aborted {what}")).print(change)
 }
 

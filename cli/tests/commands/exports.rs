@@ -205,6 +205,6 @@ fn records_that_were_set_aside_go_back_into_their_partition() {
         [("damaged", damaged, "offsets 5 to 6"), ("cut", batch(5), "offsets 6 to 7")]
     {
         let (code, out, err) = export(name, &bytes);
-        assert!(code == 1 && out.contains("exported 1 records") && err.contains(missing), "{out}{err}");
+        assert!(code == 1 && out.contains("exported 1 record") && err.contains(missing), "{out}{err}");
     }
 }

@@ -94,14 +94,14 @@ fn a_second_signal_does_not_wait_and_says_what_is_not_known() {
         };
         wait("DISK_FULL");
         signal(&child.0, Signal::INT);
-        wait("stopping; waiting for 1 records in flight");
+        wait("stopping; waiting for 1 record in flight");
         if twice {
             signal(&child.0, Signal::INT);
             wait("ended by SIGINT: 0 records acknowledged, 0 failed, 1 may or may not have been written");
         }
         assert_eq!(cluster.ask(&["disk", "drill", "--spu", "1", "--end"]).0, 0);
         if !twice {
-            wait("1 records acknowledged, 0 failed");
+            wait("1 record acknowledged, 0 failed");
             wait("ended by SIGINT: no more lines were read");
         }
         assert_eq!(ended(&mut child).0, Some(130));

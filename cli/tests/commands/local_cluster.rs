@@ -50,7 +50,7 @@ fn programs_learn_what_was_started_and_stopped() {
     assert_eq!(started["version"], 1);
     assert_eq!(started["dir"], dir.as_str());
     assert_eq!(started["controllers"], json!([first]));
-    assert_eq!(started["change"], format!("started 1 controllers and 1 storage nodes in {dir}"));
+    assert_eq!(started["change"], format!("started 1 controller and 1 storage node in {dir}"));
     assert_eq!(started["undo"], format!("plimsoll cluster stop --dir {dir}"));
     let found: Vec<u64> = pids(&started).into_iter().flatten().collect();
     assert!(found.len() == 2 && found.iter().all(|pid| runs(*pid)), "{started:#}");

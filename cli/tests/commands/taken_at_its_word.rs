@@ -15,7 +15,7 @@ fn a_json_line_goes_to_the_partition_that_it_names_or_is_refused_by_its_line() {
     let mut cluster = Cluster::start("named-partition");
     let (code, out, err) = cluster.ask(&["topic", "create", "t", "--partitions", "2"]);
     assert_eq!(code, 0, "{err}");
-    assert!(out.contains("2 partitions of 1 replicas"), "{out}");
+    assert!(out.contains("2 partitions of 1 replica"), "{out}");
     let read = || {
         let (code, out, err) = cluster.ask(&["consume", "t", "--until-end", "-f", "%p %s\\n"]);
         assert_eq!(code, 0, "{err}");

@@ -63,7 +63,7 @@ fn commands_show_end_and_leave_out_transactions() {
     let log = format!("log export {}/spu/partitions/{partition}", cluster.folder.path("data-1"));
     for (name, export, values, words) in [
         ("a", "topic export t", "one\n", "a transaction is open at offset 4"),
-        ("b", &log, "one\ntwo\n", "left out 1 records of transactions"),
+        ("b", &log, "one\ntwo\n", "left out 1 record of transactions"),
         ("c", &format!("{log} --undecided"), "one\nopen\ntwo\n", ""),
     ] {
         let (found, said) = copied(name, export);

@@ -79,6 +79,9 @@ impl<'a> Filling<'a> {
             (DiskLevel::ReadOnly, ByteSize(0), _) => {
                 return "Raise the quota or the limit of file sizes there, and producers go on by themselves.".to_owned();
             }
+            (DiskLevel::ReadOnly, missing, _) if facts.leaders == 0 => {
+                format!("Free {missing} there, and the disk takes records again by itself.")
+            }
             (DiskLevel::ReadOnly, missing, _) => {
                 format!("Free {missing} there, and producers go on by themselves.")
             }

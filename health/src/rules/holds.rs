@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use plimsoll_proto::hold::{because, written_by};
+use plimsoll_proto::hold::because;
 use plimsoll_proto::numbers::saturate;
-use plimsoll_proto::v1::{
-    ReplicaAssignment, RunawayTopic, SpaceHold, SpuState, TopicClients, TopicInfo, VolumeFacts,
-};
+use plimsoll_proto::v1::{ReplicaAssignment, RunawayTopic, SpaceHold, TopicClients, TopicInfo, VolumeFacts};
 
 use super::Picture;
 use crate::finding::{Member, Occurrences};
@@ -22,8 +20,10 @@ pub(super) fn name(topics: &[TopicInfo], topic_id: &[u8]) -> String {
     topic.map_or_else(|| words::unlisted(topic_id), |topic| topic.name.clone())
 }
 
-fn clients(picture: &Picture<'_>, topic_id: &[u8]) -> Vec<String> {
-    TopicClients::of(topic_id, picture.status.spus.iter().flat_map(|spu| &spu.volumes))
+/// A sentence after a space. Empty if no client is known.
+fn writers(picture: &Picture<'_>, topic_id: &[u8]) -> String {
+    let clients = TopicClients::of(topic_id, picture.status.spus.iter().flat_map(|spu| &spu.volumes));
+    if clients.is_empty() { String::new() } else { format!(" It is written by {}.", clients.join(", ")) }
 }
 
 /// True if a partition of the topic has too few replicas in sync because volumes refuse the topic.
@@ -47,10 +47,10 @@ pub(super) fn taken_elsewhere(picture: &Picture<'_>, facts: &VolumeFacts) -> Str
         facts.runaways.iter().filter(|runaway| !producers_are_refused(picture, &runaway.topic_id));
     let describe = |runaway: &RunawayTopic| {
         format!(
-            " Only other replicas take the records of topic {}{}{}.",
+            " Only other replicas take the records of topic {}{}.{}",
             name(picture.topics, &runaway.topic_id),
             because(&runaway.reason),
-            written_by(&clients(picture, &runaway.topic_id))
+            writers(picture, &runaway.topic_id)
         )
     };
     elsewhere.take(NAMED_MAX).map(describe).collect()
@@ -59,12 +59,9 @@ pub(super) fn taken_elsewhere(picture: &Picture<'_>, facts: &VolumeFacts) -> Str
 /// Adds each topic whose producers are refused because of its growth.
 pub(super) fn runaways(picture: &Picture<'_>, found: &mut Occurrences) {
     let mut places = BTreeMap::<&Bytes, Vec<(u32, &VolumeFacts, &str)>>::new();
-    for spu in &picture.status.spus {
-        let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { continue };
-        for facts in &spu.volumes {
-            for runaway in &facts.runaways {
-                places.entry(&runaway.topic_id).or_default().push((info.spu_id, facts, &runaway.reason));
-            }
+    for (spu, facts) in picture.volumes() {
+        for runaway in &facts.runaways {
+            places.entry(&runaway.topic_id).or_default().push((spu, facts, &runaway.reason));
         }
     }
     places.retain(|topic_id, _| producers_are_refused(picture, topic_id));
@@ -75,9 +72,9 @@ pub(super) fn runaways(picture: &Picture<'_>, found: &mut Occurrences) {
             more => format!(" and {}", words::counted(more, "more disk")),
         };
         let name = name(picture.topics, topic_id);
-        let writers = written_by(&clients(picture, topic_id));
+        let writers = writers(picture, topic_id);
         let detail =
-            format!("It is refused on {} of node {spu}{more}{}{writers}.", facts.path, because(reason));
+            format!("It is refused on {} of node {spu}{more}{}.{writers}", facts.path, because(reason));
         let hold = facts.holds.iter().find(|held| held.topic_id == topic_id).map(|held| held.hold());
         let way_out = hold.filter(|hold| *hold != SpaceHold::Retention);
         let way_out = way_out

@@ -80,7 +80,7 @@ def commands_can_be_repeated_and_say_no_more_than_is_new(laptop: Laptop) -> None
     laptop.type("topic create old", server, code=1)
 
     [summary] = laptop.type("produce new", server, "one\n").stderr.splitlines()
-    assert summary.startswith("1 records acknowledged"), summary
+    assert summary.startswith("1 record acknowledged"), summary
 
     laptop.type("topic delete new never", server, code=4)
     delete = "topic delete new never --if-exists"

@@ -20,6 +20,7 @@ use crate::exit::{Code, Failure, Outcome};
 use crate::files::make_data_dir;
 use crate::output::{say, write_document};
 use crate::typed::quoted_path;
+use crate::words::counted;
 
 const PORT_DEFAULT: u16 = 7001;
 /// Folder of the certificates, within that of the cluster.
@@ -136,9 +137,9 @@ pub(crate) async fn run(args: StartArgs, host: &Host) -> Outcome {
     console::start(&local, &dir, certificates.as_ref());
     let started = |role| children.iter().filter(|(member, _)| member.role == role).count();
     let done = format!(
-        "started {} controllers and {} storage nodes in {}",
-        started(Role::Controller),
-        started(Role::Spu),
+        "started {} and {} in {}",
+        counted(started(Role::Controller), "controller"),
+        counted(started(Role::Spu), "storage node"),
         dir.display()
     );
     let now = local.after_start(&dir, before);
@@ -171,8 +172,10 @@ fn known(args: &StartArgs, dir: &Path, local: Local) -> Result<Local, Failure> {
     let asked = (usize::try_from(args.spus).unwrap_or(0), usize::try_from(args.controllers).unwrap_or(0));
     if (spus, controllers) != asked {
         say(format!(
-            "{} already has a cluster of {controllers} controllers and {spus} storage nodes; starting it (for a new cluster, give another --dir)",
-            dir.display()
+            "{} already has a cluster of {} and {}; starting it (for a new cluster, give another --dir)",
+            dir.display(),
+            counted(controllers, "controller"),
+            counted(spus, "storage node")
         ));
     }
     let first = local.of(Role::Controller).next().and_then(|member| member.address.rsplit_once(':'));

@@ -229,7 +229,7 @@ impl Disks {
         if !text.is_empty() {
             text.push('\n');
         }
-        let volumes = table_of(&self.volumes, wide);
+        let volumes = table_of(&self.volumes, if wide { Layout::Wide } else { Layout::Usual });
         text += &if width::fits(&volumes, columns) { volumes } else { narrow_table(&self.volumes, columns) };
         text += &topics::table_of(&self.topics, now_ms, wide);
         if let Some(uploads) = &self.remote_storage {
@@ -255,115 +255,79 @@ fn behind(client: &Client, volume: &Volume) -> u32 {
 /// Explains the letters in a gauge.
 const MARKS: &str = "marks: r reclaim, t throttle, o read-only; passed marks are capital letters\n";
 
-fn table_of(volumes: &[Row], wide: bool) -> String {
-    if volumes.is_empty() {
-        return "no storage node is registered\n".to_owned();
-    }
-    let rows: Vec<Vec<String>> = volumes
-        .iter()
-        .map(|row| {
-            let volume = &row.volume;
-            // If no report of a volume has arrived, show no figure instead of 0.
-            let known = |shown: String| if volume.level.is_some() { shown } else { "-".to_owned() };
-            let bytes = |bytes| known(ByteSize(bytes).to_string());
-            let inodes =
-                if volume.capacity_inodes == 0 { "-".to_owned() } else { volume.free_inodes.to_string() };
-            let full = crate::volume::full_in(volume);
-            let mut cells = vec![
-                volume.spu.to_string(),
-                volume.path.clone(),
-                volume.level.unwrap_or("unknown").to_owned(),
-                gauge(volume),
-                bytes(volume.free_bytes),
-                bytes(volume.used_bytes),
-                volume.others_bytes.map_or_else(|| "-".to_owned(), bytes),
-                bytes(volume.capacity_bytes),
-                known(format!("{}/s", words::signed_bytes(volume.fill_bytes_per_s))),
-                known(full),
-            ];
-            if wide {
-                cells.extend([
-                    known(format!("{} of {}", volume.leaders, volume.replicas)),
-                    known(volume.refused_total.to_string()),
-                    inodes,
-                    bytes(volume.pending_bytes),
-                    bytes(volume.preallocated_unused_bytes),
-                    bytes(volume.marks.reclaim_enter_bytes),
-                    bytes(volume.marks.throttle_enter_bytes),
-                    bytes(volume.marks.read_only_enter_bytes),
-                    bytes(volume.marks.read_only_exit_bytes),
-                    known(volume.replica_stops_total.to_string()),
-                    known(scrubbed(volume)),
-                    volume.volume_id.chars().take(8).collect(),
-                ]);
-            }
-            cells.push(row.why());
-            cells
-        })
-        .collect();
-    let mut header = vec![
-        "spu",
-        "volume",
-        "level",
-        "used",
-        "free",
-        "plimsoll",
-        "other files",
-        "capacity",
-        "growth",
-        "full in",
-    ];
-    if wide {
-        header.extend([
-            "leads",
-            "refusals",
-            "inodes free",
-            "pending",
-            "preallocated",
-            "r at",
-            "t at",
-            "o at",
-            "o until",
-            "stops",
-            "scrubbed",
-            "id",
-        ]);
-    }
-    header.push("note");
-    table(&header, &rows) + MARKS
-}
-
 /// Width of a gauge in the narrow table, in cells.
 const NARROW_CELLS: u64 = 14;
 
-/// Table with the most important columns, for a narrow terminal. Paths and reasons have their own lines.
+/// The least room that a table needs to show a column.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Layout {
+    Narrow,
+    Usual,
+    Wide,
+}
+
+/// The cells of a row, each with its heading.
+fn cells(row: &Row, layout: Layout) -> Vec<(&'static str, String)> {
+    let volume = &row.volume;
+    // A volume that has not reported, or is not mounted, has no figures.
+    let known = |shown: String| if volume.capacity_bytes > 0 { shown } else { "-".to_owned() };
+    let bytes = |bytes| known(ByteSize(bytes).to_string());
+    let own_bytes = volume.others_bytes.map_or(volume.used_bytes, |others| {
+        volume.capacity_bytes.saturating_sub(volume.free_bytes).saturating_sub(others)
+    });
+    let inodes = if volume.capacity_inodes == 0 { "-".to_owned() } else { volume.free_inodes.to_string() };
+    let used = if layout == Layout::Narrow { gauge_of(volume, NARROW_CELLS) } else { gauge(volume) };
+    let cells = [
+        (Layout::Narrow, "spu", volume.spu.to_string()),
+        (Layout::Usual, "volume", volume.path.clone()),
+        (Layout::Narrow, "level", volume.level.unwrap_or("unknown").to_owned()),
+        (Layout::Narrow, "used", used),
+        (Layout::Narrow, "free", bytes(volume.free_bytes)),
+        (Layout::Usual, "plimsoll", bytes(own_bytes)),
+        (Layout::Usual, "other files", volume.others_bytes.map_or_else(|| "-".to_owned(), bytes)),
+        (Layout::Narrow, "capacity", bytes(volume.capacity_bytes)),
+        (Layout::Usual, "growth", known(format!("{}/s", words::signed_bytes(volume.fill_bytes_per_s)))),
+        (Layout::Narrow, "full in", known(crate::volume::full_in(volume))),
+        (Layout::Wide, "leads", known(format!("{} of {}", volume.leaders, volume.replicas))),
+        (Layout::Wide, "refusals", known(volume.refused_total.to_string())),
+        (Layout::Wide, "inodes free", inodes),
+        (Layout::Wide, "pending", bytes(volume.pending_bytes)),
+        (Layout::Wide, "preallocated", bytes(volume.preallocated_unused_bytes)),
+        (Layout::Wide, "r at", bytes(volume.marks.reclaim_enter_bytes)),
+        (Layout::Wide, "t at", bytes(volume.marks.throttle_enter_bytes)),
+        (Layout::Wide, "o at", bytes(volume.marks.read_only_enter_bytes)),
+        (Layout::Wide, "o until", bytes(volume.marks.read_only_exit_bytes)),
+        (Layout::Wide, "stops", known(volume.replica_stops_total.to_string())),
+        (Layout::Wide, "scrubbed", known(scrubbed(volume))),
+        (Layout::Wide, "id", volume.volume_id.chars().take(8).collect()),
+        (Layout::Usual, "note", row.why()),
+    ];
+    cells
+        .into_iter()
+        .filter(|(least, ..)| *least <= layout)
+        .map(|(_, heading, cell)| (heading, cell))
+        .collect()
+}
+
+fn table_of(volumes: &[Row], layout: Layout) -> String {
+    let (headings, rows): (Vec<Vec<&str>>, Vec<Vec<String>>) =
+        volumes.iter().map(|row| cells(row, layout).into_iter().unzip()).unzip();
+    headings.first().map_or_else(
+        || "no storage node is registered\n".to_owned(),
+        |headings| table(headings, &rows) + MARKS,
+    )
+}
+
+/// For a narrow terminal. Each path has a line of its own, with its note.
 fn narrow_table(volumes: &[Row], columns: Option<usize>) -> String {
-    let known = |volume: &Volume, shown: String| if volume.level.is_some() { shown } else { "-".to_owned() };
-    let rows: Vec<Vec<String>> = volumes
-        .iter()
-        .map(|Row { volume, .. }| {
-            let bytes = |bytes| known(volume, ByteSize(bytes).to_string());
-            vec![
-                volume.spu.to_string(),
-                volume.level.unwrap_or("unknown").to_owned(),
-                gauge_of(volume, NARROW_CELLS),
-                bytes(volume.free_bytes),
-                bytes(volume.capacity_bytes),
-                known(volume, crate::volume::full_in(volume)),
-            ]
-        })
-        .collect();
-    let header = ["spu", "level", "used", "free", "of", "full in"];
-    let lines = table(&header, &rows);
-    let mut lines = lines.lines();
-    let mut text = lines.next().unwrap_or_default().to_owned() + "\n";
-    for (line, row) in lines.zip(volumes) {
+    let mut lines: Vec<String> =
+        table_of(volumes, Layout::Narrow).split_inclusive('\n').map(str::to_owned).collect();
+    for (line, row) in lines.iter_mut().skip(1).zip(volumes) {
         let why = row.why();
-        let why = if why.is_empty() { why } else { format!(": {why}") };
-        let detail = format!("     {}{why}\n", row.volume.path);
-        text.push_str(&format!("{line}\n{}", width::fitted(&detail, columns, 7)));
+        let colon = if why.is_empty() { "" } else { ": " };
+        *line += &width::fitted(&format!("     {}{colon}{why}\n", row.volume.path), columns, 7);
     }
-    text + MARKS
+    lines.concat()
 }
 
 #[cfg(test)]
@@ -384,7 +348,7 @@ mod tests {
         };
         let mut rows = [row(1, "/var/lib/plimsoll/data"), row(12, "/srv/b")];
         rows[1].volume.level = Some("throttle");
-        assert!(!width::fits(&table_of(&rows, false), Some(80)), "else this would not be needed");
+        assert!(!width::fits(&table_of(&rows, Layout::Usual), Some(80)), "else this would not be needed");
         let text = narrow_table(&rows, Some(80));
         assert!(width::fits(&text, Some(80)), "{text}");
         for word in [

@@ -127,7 +127,10 @@ impl Advised {
         match &plan.recovery {
             Some(recovery) => format!("{state}\nThe disk {recovery}.\n"),
             None if plan.missing_bytes > 0 => {
-                format!("{state}\nIt needs {} more than reclaim may delete.\n", ByteSize(plan.missing_bytes))
+                format!(
+                    "{state}\nIt needs {} more than the limits of its topics free.\n",
+                    ByteSize(plan.missing_bytes)
+                )
             }
             None => state + "\n",
         }

@@ -17,6 +17,7 @@ use super::{Chosen, chosen};
 use crate::change::{Change, ChangeArgs, quoted};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
+use crate::words::counted;
 
 /// A node that is silent for this long may still have its disks. Its partitions then wait for it.
 const OTHER_NODE_MAX: Duration = Duration::from_secs(3);
@@ -80,7 +81,8 @@ pub(super) async fn replace(args: ReplaceArgs, host: &Host) -> Outcome {
     }
     let size = ByteSize(directory.capacity_bytes);
     let mut what = format!(
-        "the empty directory {place} ({size}) as a new disk; the node copies {replicas} replicas to it"
+        "the empty directory {place} ({size}) as a new disk; the node copies {} to it",
+        counted(replicas, "replica")
     );
     if !given_up.is_empty() {
         what.push_str(&format!(

@@ -41,6 +41,7 @@ impl Cluster {
             capacity_bytes,
             free_bytes: capacity_bytes - used_bytes,
             used_bytes,
+            leaders: 1,
             reclaim_enter_bytes: capacity_bytes * 15 / 100,
             reclaim_exit_bytes: capacity_bytes * 17 / 100,
             throttle_enter_bytes: capacity_bytes / 10,
@@ -62,8 +63,13 @@ impl Cluster {
             heartbeat_age_ms: 300,
             ..Default::default()
         };
-        let controller =
-            ControllerStatus { controller_id: 1, leader: true, reachable: true, ..Default::default() };
+        let controller = ControllerStatus {
+            controller_id: 1,
+            address: "host1:7001".to_owned(),
+            leader: true,
+            reachable: true,
+            ..Default::default()
+        };
         let partition = PartitionInfo {
             replicas: (1..=nodes)
                 .map(|spu_id| ReplicaAssignment { spu_id, volume_id: volume_id() })
@@ -130,6 +136,7 @@ impl Cluster {
     fn fail_over(&mut self, kind: &str) {
         let partition = &mut self.topic.partitions[0];
         (partition.leader, partition.in_sync) = (2, vec![2, 3]);
+        self.facts().leaders = 0;
         let (kind, volume_id) = (kind.to_owned(), self.facts().volume_id.clone());
         self.events.push(ClusterEvent {
             kind,

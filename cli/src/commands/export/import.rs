@@ -22,6 +22,7 @@ use crate::exit::{Code, Failure, Outcome};
 use crate::interrupts::Interrupts;
 use crate::output::say;
 use crate::typed::Typed;
+use crate::words::counted;
 use crate::{files, known};
 
 #[derive(Debug, Args)]
@@ -124,7 +125,7 @@ pub(crate) async fn run(args: ImportArgs, host: &Host) -> Outcome {
         None => import.send(records, total, &client, host).await?,
     };
     drop(import);
-    let what = format!("{imported} records into topic {}", args.topic);
+    let what = format!("{} into topic {}", counted(imported, "record"), args.topic);
     let detail = Imported { records: imported };
     Change::with(args.change, format!("import {what}"), format!("imported {what}"), detail).print(args.change)
 }
@@ -158,7 +159,8 @@ impl<'a> Import<'a> {
         if partitions < needed {
             let add = command("topic add-partitions", "--to");
             let why = format!(
-                "the import needs {needed} partitions, but topic {} has {partitions}\nadd them with `{add}`",
+                "the import needs {}, but topic {} has {partitions}\nadd them with `{add}`",
+                counted(needed, "partition"),
                 args.topic
             );
             return Err(Failure::new(Code::NotFound, why));
@@ -224,7 +226,9 @@ impl<'a> Import<'a> {
     async fn check(&mut self, records: &mut Records) -> Outcome {
         while self.next(records).await?.is_some() {
             let amount = records.amount();
-            self.progress.show(|| format!("{} records checked, {}", amount.records, ByteSize(amount.bytes)));
+            self.progress.show(|| {
+                format!("{} checked, {}", counted(amount.records, "record"), ByteSize(amount.bytes))
+            });
         }
         Ok(())
     }

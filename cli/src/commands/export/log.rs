@@ -15,6 +15,7 @@ use super::output::{Output, ToArgs};
 use crate::commands::log::{WhereArgs, open};
 use crate::exit::{Code, Failure, Outcome};
 use crate::output::say;
+use crate::words::counted;
 
 /// Most gaps that get a line of their own.
 const GAPS_TOLD: u64 = 20;
@@ -67,8 +68,8 @@ pub(crate) fn run(args: &ExportArgs, host: &Host) -> Outcome {
     copy.output.finish()?;
     if copy.left_out > 0 {
         say(format!(
-            "left out {} records of transactions whose end is not in these files; --undecided keeps them",
-            copy.left_out
+            "left out {} of transactions whose end is not in these files; --undecided keeps them",
+            counted(copy.left_out, "record")
         ));
     }
     if copy.gaps > 0 {

@@ -18,6 +18,7 @@ use crate::exit::{Code, Failure, Outcome};
 use crate::files::Unfinished;
 use crate::output::{on_terminal, one_line, print, say};
 use crate::typed::quoted;
+use crate::words::counted;
 
 /// Flags of every export.
 #[derive(Debug, Args)]
@@ -94,7 +95,7 @@ fn text(exported: &Exported) -> String {
     if exported.dry_run {
         return format!("would export the records to {to}; nothing was written\n{undo}");
     }
-    format!("exported {} records, {}, to {to}\n{undo}", exported.records, ByteSize(exported.bytes))
+    format!("exported {}, {}, to {to}\n{undo}", counted(exported.records, "record"), ByteSize(exported.bytes))
 }
 
 /// An export that is being written. A file gets its name only from [`Output::finish`].
@@ -120,7 +121,7 @@ impl<'a> Output<'a> {
         super::warn_of_omitted_headers(record);
         self.writer.push(record).map_err(|error| self.to.failed(&error))?;
         let Amount { records, bytes } = self.writer.amount();
-        self.progress.show(|| format!("{records} records exported, {}", ByteSize(bytes)));
+        self.progress.show(|| format!("{} exported, {}", counted(records, "record"), ByteSize(bytes)));
         Ok(())
     }
 

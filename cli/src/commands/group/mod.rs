@@ -20,6 +20,7 @@ use crate::exit::{Code, Failure, Outcome, code_of, remedy};
 use crate::output::{ShowArgs, print, table};
 use crate::place::{PLACES, Place};
 use crate::typed::Typed;
+use crate::words::counted;
 
 /// Groups whose lag is computed at the same time.
 const AT_ONCE: usize = 32;
@@ -300,10 +301,10 @@ fn describe_table(group: &Described) -> String {
     let jobs = group.jobs.as_ref().map_or_else(String::new, jobs_text);
     let (kind, lag) = if group.is_queue { ("queue", "backlog") } else { ("group", "lag") };
     format!(
-        "{kind} {}: {} members, {lag} {} records; coordinated by spu {}\n{jobs}{notes}\n{}\n{}",
+        "{kind} {}: {}, {lag} {}; coordinated by spu {}\n{jobs}{notes}\n{}\n{}",
         group.group,
-        group.members.len(),
-        group.lag,
+        counted(group.members.len(), "member"),
+        counted(group.lag, "record"),
         group.coordinator,
         table(&["member", "name", "partitions", "state", "heartbeat"], &members),
         table(&["topic", "partition", "member", "committed", "end", "lag"], &offsets)

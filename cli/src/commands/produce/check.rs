@@ -11,6 +11,7 @@ use super::input::Input;
 use super::{Keyless, ProduceArgs};
 use crate::change::Change;
 use crate::exit::{Code, Failure, Outcome};
+use crate::words::counted;
 
 /// Result of the check.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -110,8 +111,8 @@ pub(super) async fn run(args: &ProduceArgs, host: &Host, input: &mut Input) -> O
     let failed = checked.failed;
     let first_error = checked.first_error.clone().unwrap_or_default();
     let would = format!(
-        "send {} records of {} to topic {}, and {failed} lines cannot be sent",
-        checked.records,
+        "send {} of {} to topic {}, and {failed} lines cannot be sent",
+        counted(checked.records, "record"),
         ByteSize(checked.bytes),
         checked.topic
     );

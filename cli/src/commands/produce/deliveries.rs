@@ -19,6 +19,7 @@ use crate::exit::Failure;
 use crate::latency::{Latencies, shown};
 use crate::output::say;
 use crate::waits::{WAIT_SAID, Waits};
+use crate::words::counted;
 
 /// Largest number of deliveries that are followed at the same time.
 const DELIVERIES_MAX: usize = 100_000;
@@ -245,16 +246,16 @@ pub(crate) async fn finish(
 
 pub(crate) fn summary_text(summary: &Summary) -> String {
     let mut line = format!(
-        "{} records acknowledged, {} failed; {} batches refused, {} reroutes; {}.{:03} s, {} records/s; latency p50 {}, p99 {}",
-        summary.acked,
+        "{} acknowledged, {} failed; {} batches refused, {}; {}.{:03} s, {} records/s; latency p50 {}, p99 {}",
+        counted(summary.acked, "record"),
         summary.failed,
         summary.refused,
-        summary.rerouted,
+        counted(summary.rerouted, "reroute"),
         summary.elapsed_ms / 1000,
         summary.elapsed_ms % 1000,
         summary.records_per_s,
         shown(summary.latency_p50_us),
-        shown(summary.latency_p99_us),
+        shown(summary.latency_p99_us)
     );
     // A single reason has had its message already.
     if summary.refused_by_reason.len() > 1 {

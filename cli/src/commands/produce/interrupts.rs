@@ -9,12 +9,16 @@ use super::deliveries::Counts;
 use crate::exit::Failure;
 use crate::interrupts::Interrupts;
 use crate::output::say;
+use crate::words::counted;
 
 /// Reports how many records it still waits for.
 pub(crate) fn tell(counts: &Counts) {
     let (sent, acked, failed) = counts.now();
     let left = sent.saturating_sub(acked + failed);
-    say(format!("stopping; waiting for {left} records in flight (a second signal stops at once)"));
+    say(format!(
+        "stopping; waiting for {} in flight (a second signal stops at once)",
+        counted(left, "record")
+    ));
 }
 
 /// Waits for the rest of the work, even if a first signal comes meanwhile.
@@ -43,7 +47,8 @@ fn cut_off(interrupts: &Interrupts, counts: &Counts) -> Failure {
     let (sent, acked, failed) = counts.now();
     let unknown = sent.saturating_sub(acked + failed);
     interrupts.ended(&format!(
-        "{acked} records acknowledged, {failed} failed, {unknown} may or may not have been written"
+        "{} acknowledged, {failed} failed, {unknown} may or may not have been written",
+        counted(acked, "record")
     ))
 }
 

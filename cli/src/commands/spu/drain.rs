@@ -14,6 +14,7 @@ use crate::exit::{Code, Failure, Outcome};
 use crate::given;
 use crate::output::{print, say};
 use crate::words;
+use crate::words::counted;
 
 /// Pause between two progress messages.
 const PROGRESS: Duration = Duration::from_secs(10);
@@ -107,7 +108,7 @@ fn check_empty(left: &Left, id: SpuId) -> Outcome {
     let why = match (left.all, left.duty) {
         (0, SpuDuty::Serving) => "may still get replicas".to_owned(),
         (0, _) => return Ok(()),
-        (all, _) => format!("still has {all} replicas"),
+        (all, _) => format!("still has {}", counted(all, "replica")),
     };
     let why = format!("storage node {id} {why}\nempty it first with `plimsoll spu drain {id} --wait`");
     Err(Failure::new(Code::Failed, why))

@@ -17,6 +17,7 @@ use crate::exit::Outcome;
 use crate::known;
 use crate::output::say;
 use crate::typed::Typed;
+use crate::words::counted;
 
 #[derive(Debug, Args)]
 pub(crate) struct AddReplicasArgs {
@@ -105,7 +106,7 @@ fn told(verb: &str, topics: &[Raised]) -> String {
     }
     let one = |raised: &Raised| {
         let Raised { topic, before, replicas, added } = raised;
-        format!("{added} replicas to topic {topic}: copies {before} -> {replicas}")
+        format!("{} to topic {topic}: copies {before} -> {replicas}", counted(added, "replica"))
     };
     format!("{verb} {}", topics.iter().map(one).collect::<Vec<_>>().join("; "))
 }

@@ -21,6 +21,7 @@ use crate::limits;
 use crate::output::say;
 use crate::output::warn;
 use crate::typed::Typed;
+use crate::words::counted;
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
@@ -133,7 +134,12 @@ async fn tell_settings(client: &Client, config: TopicConfig) -> Result<TopicConf
 
 fn shape(names: &[String], partitions: u32, replicas: u32) -> String {
     let topics = if names.len() == 1 { "topic" } else { "topics" };
-    format!("{topics} {} with {partitions} partitions of {replicas} replicas", names.join(" "))
+    format!(
+        "{topics} {} with {} of {}",
+        names.join(" "),
+        counted(partitions, "partition"),
+        counted(replicas, "replica")
+    )
 }
 
 fn nothing(names: &[String]) -> String {

@@ -10,6 +10,7 @@ use super::after;
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Outcome};
+use crate::words::counted;
 use crate::{known, loss};
 
 #[derive(Debug, Args)]
@@ -75,7 +76,10 @@ pub(super) async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
         let why = format!("nothing: there is no topic {}", args.names.join(" or "));
         (format!("delete {why}"), format!("deleted {why}"))
     } else {
-        let would = format!("delete {what} with {partitions} partitions and all records: {held}{groups}");
+        let would = format!(
+            "delete {what} with {} and all records: {held}{groups}",
+            counted(partitions, "partition")
+        );
         // Programs have the amounts in `held`.
         let amounts = if args.change.output.for_people() { format!(" with {held}") } else { String::new() };
         (would, format!("deleted {what}{amounts}"))

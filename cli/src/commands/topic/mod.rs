@@ -25,6 +25,7 @@ use crate::exit::{Failure, Outcome};
 use crate::known;
 use crate::output::{ShowArgs, print, print_wide, table};
 use crate::sizes::{self, Sizes};
+use crate::words::counted;
 
 pub(crate) use plimsoll_advice::words::{milliseconds, pressure_name};
 
@@ -330,7 +331,12 @@ fn describe_table(topic: &Topic) -> String {
         .collect();
     let sizes = match (topic.records, topic.bytes, topic.disk_bytes) {
         (Some(records), Some(bytes), Some(disks)) => {
-            format!("{records} records in {}; {} on all disks\n", ByteSize(bytes), ByteSize(disks))
+            format!(
+                "{} in {}; {} on all disks\n",
+                counted(records, "record"),
+                ByteSize(bytes),
+                ByteSize(disks)
+            )
         }
         _ => String::new(),
     };
@@ -352,10 +358,10 @@ fn describe_table(topic: &Topic) -> String {
     let settings = values::all(config, &topic.wait_for_groups.join(","));
     let settings: Vec<_> = settings.into_iter().map(|(flag, value)| vec![flag.to_owned(), value]).collect();
     format!(
-        "topic {} ({})\n{} replicas, {} must be in sync; kept {}\n{}{sizes}\n{}\n{}",
+        "topic {} ({})\n{}, {} must be in sync; kept {}\n{}{sizes}\n{}\n{}",
         topic.name,
         topic.id,
-        topic.replicas,
+        counted(topic.replicas, "replica"),
         config.min_in_sync,
         kept(config),
         cleanup::line(&topic.name, config) + &remote::line(&uploaded),

@@ -492,7 +492,7 @@ fn a_finding_about_a_refused_topic_tells_what_its_producers_get_and_names_them()
     world.status.spus[1].volumes[0].clients.push(named);
     world.facts().runaways.push(runaway());
     let figures = ": it has grown";
-    let writers = "; it is written by app.";
+    let writers = ". It is written by app.";
     let findings = world.findings();
     let [nearly_full] = &findings[..] else { panic!("{findings:?}") };
     assert_eq!(nearly_full.code, "DISK_NEARFULL");
