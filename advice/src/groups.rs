@@ -14,6 +14,7 @@ use plimsoll_proto::queue::{OffsetMetadata as _, QueueState};
 use serde::Serialize;
 
 use crate::jobs::{self, Jobs};
+use crate::words::counted;
 use crate::{ChangeSummary, PlanError, stops};
 
 /// Number of partitions that are asked at the same time.
@@ -105,15 +106,18 @@ pub async fn delete(
     let reads = |topics: &[String]| topic.is_none_or(|topic| topics.iter().any(|read| read == topic));
     let members = described.members.iter().filter(|member| reads(&member.topics)).count();
     if dry_run && members > 0 {
-        return Err(PlanError::Refused(format!("group {name} has {members} members; stop them first")));
+        return Err(PlanError::Refused(format!(
+            "group {name} has {}; stop them first",
+            counted(members, "member")
+        )));
     }
     let before = group.committed().await?;
     let mut after = before.clone();
     after.retain(|partition, _| !is_meant(&partition.topic_id));
-    let partitions = before.len() - after.len();
+    let partitions = counted(before.len() - after.len(), "partition");
     let mut what = match topic {
-        Some(topic) => format!("the offsets of group {name} in {partitions} partitions of topic {topic}"),
-        None => format!("group {name} with offsets of {partitions} partitions"),
+        Some(topic) => format!("the offsets of group {name} in {partitions} of topic {topic}"),
+        None => format!("group {name} with offsets of {partitions}"),
     };
     what += crate::mirrors::return_of_group(client, &described);
     what += &Box::pin(stops::after_offsets(client, host, name, &before, after)).await;

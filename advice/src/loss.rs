@@ -19,6 +19,7 @@ use serde::Serialize;
 
 use crate::groups::{self, AT_ONCE};
 use crate::reclaim::{Committed, committed};
+use crate::words::counted;
 
 /// A full disk may block the groups, and must not delay the deletion that frees it for longer.
 pub(crate) const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -199,10 +200,14 @@ impl Held {
 
 impl std::fmt::Display for Held {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} records, {}", self.records, ByteSize(self.bytes))?;
+        write!(f, "{}, {}", counted(self.records, "record"), ByteSize(self.bytes))?;
         match self.partitions_unknown {
             0 => Ok(()),
-            unknown => write!(f, ", and the records of {unknown} partitions whose leader does not answer"),
+            unknown => write!(
+                f,
+                ", and the records of {} whose leader does not answer",
+                counted(unknown, "partition")
+            ),
         }
     }
 }
@@ -214,6 +219,6 @@ mod tests {
     #[test]
     fn a_partition_that_is_not_known_is_told() {
         let text = Held { records: 5, bytes: 2048, partitions_unknown: 1 }.to_string();
-        assert_eq!(text, "5 records, 2KiB, and the records of 1 partitions whose leader does not answer");
+        assert_eq!(text, "5 records, 2KiB, and the records of 1 partition whose leader does not answer");
     }
 }

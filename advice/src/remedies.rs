@@ -93,7 +93,9 @@ pub async fn find(client: &Client, volume: &Chosen) -> Result<Vec<Remedy>, NodeE
     let image = client.metadata();
     let listed =
         |(id, hold): (Bytes, SpaceHold)| Some((image.topics.get(&TopicId::from_slice(&id).ok()?)?, hold));
-    let mut topics: Vec<_> = by_size(&state.holds).into_iter().filter_map(listed).collect();
+    let grower = grower(client, volume).await;
+    let mut topics: Vec<_> =
+        by_urgency(&state.holds, grower.as_ref()).into_iter().filter_map(listed).collect();
     topics.retain(|(topic, _)| !is_internal(&topic.name) && !topic.config.unwrap_or_default().is_protected);
     for (topic, hold) in topics.into_iter().take(TOPICS_MAX) {
         remedies.extend(for_topic(client, volume, topic, hold, worth).await?);
@@ -108,15 +110,21 @@ pub fn borrow(volume: &Chosen, plan: &PlanReclaimResponse) -> Option<Typed> {
     (plan.recovery_borrow_bytes > 0).then(|| command.flag("--bytes", plan.recovery_borrow_bytes))
 }
 
-/// The topics with the most held bytes first, each with its largest hold.
-pub(crate) fn by_size(holds: &[HeldSpace]) -> Vec<(Bytes, SpaceHold)> {
+/// Each topic with its largest hold. The growing topic is first, because only its limit ends the growth. Then come the largest.
+pub(crate) fn by_urgency(holds: &[HeldSpace], grower: Option<&Bytes>) -> Vec<(Bytes, SpaceHold)> {
     let mut sums = BTreeMap::new();
     for held in holds {
         sums.entry(&held.topic_id).or_insert((0, held.hold())).0 += held.bytes;
     }
     let mut sums: Vec<_> = sums.into_iter().collect();
-    sums.sort_by_key(|(_, (bytes, _))| std::cmp::Reverse(*bytes));
+    sums.sort_by_key(|(id, (bytes, _))| std::cmp::Reverse((Some(*id) == grower, *bytes)));
     sums.into_iter().map(|(id, (_, hold))| (id.clone(), hold)).collect()
+}
+
+async fn grower(client: &Client, volume: &Chosen) -> Option<Bytes> {
+    let status = client.admin().timeout_at_most(PLANNER_WAIT_MAX).cluster_status().await.ok()?;
+    let mut volumes = status.spus.into_iter().flat_map(|spu| spu.volumes);
+    Some(volumes.find(|facts| facts.volume_id == volume.volume_id)?.grower?.topic_id)
 }
 
 async fn drained_bytes(client: &Client, volume: &Chosen) -> u64 {
@@ -193,4 +201,18 @@ async fn alteration(
         value: settings::typed(setting, value),
     };
     Some(Remedy::new(what, plan.logs.iter().map(|log| log.freed_bytes).sum(), measure, volume))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_topic_that_grows_comes_before_large_idle_ones() {
+        let held = |id, bytes| HeldSpace { topic_id: Bytes::from(vec![id]), bytes, ..Default::default() };
+        let holds = [held(1, 50), held(2, 90), held(3, 10)];
+        let order = |grower| by_urgency(&holds, grower).iter().map(|(id, _)| id[0]).collect::<Vec<_>>();
+        assert_eq!(order(None), [2, 1, 3]);
+        assert_eq!(order(Some(&holds[2].topic_id)), [3, 2, 1]);
+    }
 }

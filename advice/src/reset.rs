@@ -130,8 +130,9 @@ pub async fn plan(
         what += &place.understood(now_ms);
     }
     if at_end > 0 {
+        let partitions = counted(at_end, "partition");
         what += &format!(
-            "\n  {at_end} partitions have no record of that time or later, so the group continues at their end"
+            "\n  the group continues at the end of {partitions} with no record of that time or later"
         );
     }
     let repeated: u64 = stored.iter().flatten().filter_map(|stored| done_behind(stored, &offsets)).sum();

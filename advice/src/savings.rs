@@ -8,7 +8,7 @@ use plimsoll_proto::v1::{HeldSpace, SampleCompressionResponse};
 use serde::Serialize;
 
 use crate::reclaim::Chosen;
-use crate::remedies::by_size;
+use crate::remedies::by_urgency;
 use crate::typed::Typed;
 
 const TOPICS_MAX: usize = 3;
@@ -62,7 +62,7 @@ pub async fn find(client: &Client, volume: &Chosen, holds: &[HeldSpace]) -> Vec<
             && !is_internal(&topic.name)
             && !is_mirrored(&image, *id)
     };
-    let ids = by_size(holds).into_iter().filter_map(|(id, _)| TopicId::from_slice(&id).ok());
+    let ids = by_urgency(holds, None).into_iter().filter_map(|(id, _)| TopicId::from_slice(&id).ok());
     let topics = ids.filter_map(|id| Some((id, image.topics.get(&id)?))).filter(can_compress);
     let topics: Vec<_> = topics.take(TOPICS_MAX).collect();
     let mut savings = Vec::new();

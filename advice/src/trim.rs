@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::loss::{self, GROUPS_WAIT_MAX, Held, Loss};
 use crate::place::Place;
+use crate::words::counted;
 use crate::{ChangeSummary, PlanError};
 
 /// A deletion waits for two fetches of each follower, which is about a second in an idle partition.
@@ -179,13 +180,18 @@ impl Trimmed {
                 self.topic
             ),
             (0, _) => format!("topic {}: nothing, because it has no such records", self.topic),
-            _ => format!("topic {} in {changed} of {} partitions", self.topic, self.partitions.len()),
+            _ => format!(
+                "topic {} in {changed} of {}",
+                self.topic,
+                counted(self.partitions.len(), "partition")
+            ),
         };
         let unnamed =
             if self.has_unnamed_reader { "; a group that you may not see has not read them all" } else { "" };
         let deletes = format!(
-            "{} of its {of_records} records (about {} of {}){}{unnamed}",
+            "{} of its {} (about {} of {}){}{unnamed}",
             lost.records,
+            counted(of_records, "record"),
             ByteSize(lost.bytes),
             ByteSize(of_bytes),
             self.loss.groups_in_words()

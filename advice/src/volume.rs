@@ -253,7 +253,7 @@ pub fn why(volume: &Volume) -> String {
         parts.push(format!("held {}.{} s more", ms / 1000, ms % 1000 / 100));
     }
     if volume.volume_state != "writable" && !matches!(volume.level, Some("read-only" | "failed")) {
-        parts.push(format!("{} in the cluster", volume.volume_state));
+        parts.push(format!("marked {} by the controllers", volume.volume_state));
     }
     if volume.unreserved {
         parts.push("preallocation reserves no space here".to_owned());

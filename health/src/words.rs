@@ -1,6 +1,7 @@
 //! Names of states, the same in tables and in JSON.
 
 use plimsoll_host::config::{ByteSize, Span};
+pub use plimsoll_proto::numbers::counted;
 use plimsoll_proto::numbers::millis;
 use plimsoll_proto::settings::table::ON_PRESSURE;
 use plimsoll_proto::v1::{
@@ -57,14 +58,6 @@ pub fn volume_state(state: VolumeState) -> &'static str {
         VolumeState::WriteOffline => "write_offline",
         VolumeState::Stalled => "stalled",
         VolumeState::Failed => "failed",
-    }
-}
-
-/// Such as "1 topic" and "2 topics".
-pub fn counted(number: impl TryInto<u64>, thing: &str) -> String {
-    match number.try_into().unwrap_or(u64::MAX) {
-        1 => format!("1 {thing}"),
-        number => format!("{number} {thing}s"),
     }
 }
 

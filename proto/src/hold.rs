@@ -55,7 +55,9 @@ impl SpaceHold {
             Self::Unspecified => {
                 ("unknown", "are kept for a reason that this version does not know", "upgrade it")
             }
-            Self::Retention => ("retention", "are within the limits of their topic", "lower its retention"),
+            Self::Retention => {
+                ("retention", "have not expired", "give the topic a limit of size, or a lower one")
+            }
             Self::Uncommitted => {
                 ("uncommitted", "are not committed", "bring the other replicas back, or lower --min-in-sync")
             }
@@ -64,7 +66,7 @@ impl SpaceHold {
             }
             Self::Group => (
                 "group",
-                "are not read by an active group",
+                "wait for a consumer group",
                 "let the group catch up, or set --on-pressure trim-past-groups",
             ),
             Self::MinRetention => ("min_retention", "are too young to be trimmed", "lower --min-retention"),

@@ -35,6 +35,14 @@ pub fn millis(time: Duration) -> u64 {
     saturate(time.as_millis())
 }
 
+/// Such as "1 topic" and "2 topics".
+pub fn counted(number: impl TryInto<u64>, thing: &str) -> String {
+    match number.try_into().unwrap_or(u64::MAX) {
+        1 => format!("1 {thing}"),
+        number => format!("{number} {thing}s"),
+    }
+}
+
 /// A pause that has doubled `times` times, but at most `max`.
 ///
 /// For the pure cores, which the simulation repeats: the crate `backoff` reads a clock. Retries use `host::retry`.

@@ -144,7 +144,7 @@ fn an_import_that_cannot_be_complete_says_so_and_a_file_then_changes_nothing() {
     import.wait("progress", |screen| screen.has(&["records sent"]));
     drop(writer);
     assert_eq!(import.ended().0, Some(1));
-    assert!(import.screen.has(&["is cut off", "4 records were imported"]), "{}", import.screen.text());
+    assert!(import.screen.has(&["is cut off", "imported 4 records"]), "{}", import.screen.text());
 
     let mut export = Terminal::run(cluster.command(&["topic", "export", "t"]), (200, 24));
     assert_eq!(export.ended().0, Some(2), "{}", export.screen.text());

@@ -187,7 +187,7 @@ fn a_running_group_loses_its_offsets_only_in_a_topic_that_it_does_not_read() {
         let _member = group.topics(["read"]).build().await.unwrap();
         let [read, left] = ["read", "left"].map(|topic| client.topic_id(topic).unwrap());
         assert_eq!(group.delete_offsets(read).await.unwrap_err().reason(), Some(Reason::GroupActive));
-        shop.says("group delete g --topic left", 0, &["1 partitions", "unless a group commits"]);
+        shop.says("group delete g --topic left", 0, &["1 partition ", "unless a group commits"]);
         assert!(group.committed().await.unwrap().keys().all(|partition| partition.topic_id != left));
         assert_eq!(group.committed().await.unwrap().len(), 1);
     });

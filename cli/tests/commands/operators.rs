@@ -150,7 +150,7 @@ fn what_is_typed_wrong_ends_with_a_sentence_and_nothing_half_done() {
     let (code, err) =
         cluster.produce(&["t", "--format", "json"], b"{\"value\":\"a\"}\n{\"value\":\"b\"}\nnonsense\n");
     assert_eq!(code, 1, "{err}");
-    assert!(err.contains("line 3: not a JSON record") && err.contains("2 records were sent"), "{err}");
+    assert!(err.contains("line 3: not a JSON record") && err.contains("sent 2 records before"), "{err}");
     assert_eq!(cluster.ask(&["consume", "t", "--until-end"]).1.lines().count(), 2);
     let (code, err) = cluster.produce(&["t", "--partition", "7"], b"x\n");
     assert_eq!(code, 4, "{err}");

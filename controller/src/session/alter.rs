@@ -1,6 +1,6 @@
 //! Changes of topics that are in use.
 
-use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::numbers::{counted, saturate};
 use plimsoll_proto::protection;
 use plimsoll_proto::settings::{flush, minimum, named_groups};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
@@ -89,7 +89,8 @@ pub(super) async fn add_partitions(
         }
         if request.total < there || request.total > crate::cluster::PARTITIONS_MAX {
             return Err(answer::invalid(format!(
-                "the topic has {there} partitions; it can have more, up to {}, but never fewer",
+                "the topic has {}; it can have more, up to {}, but never fewer",
+                counted(there, "partition"),
                 crate::cluster::PARTITIONS_MAX
             )));
         }

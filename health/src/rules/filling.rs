@@ -91,15 +91,17 @@ impl<'a> Filling<'a> {
             _ => "Stop that growth, or add room.".to_owned(),
         };
         match self.hold() {
-            Some(hold) => format!("{step} To release those records, {}.", hold.release()),
-            None if self.is_by_others() => format!("{step} To find the files: {}", self.search("-h")),
+            Some(hold) => {
+                format!("{step} To release those records, {}. To see what else would help:", hold.release())
+            }
+            None if self.is_by_others() => format!("{step} To find the files: {}", self.search("-xah")),
             None => format!("{step} To see what would help:"),
         }
     }
 
-    /// The command that lists the directories of the whole filesystem.
-    pub(super) fn search(&self, unit: &str) -> String {
-        format!("du -x {unit} \"$(stat -c %m {})\"", quoted(&self.facts.path))
+    /// The command that lists the largest files and directories of the whole filesystem.
+    pub(super) fn search(&self, flags: &str) -> String {
+        format!("du {flags} \"$(stat -c %m {})\" | sort -h | tail", quoted(&self.facts.path))
     }
 }
 

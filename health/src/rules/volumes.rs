@@ -92,7 +92,8 @@ fn look_at_room(
             let code = if level == DiskLevel::ReadOnly { Code::DiskFull } else { Code::DiskNearFull };
             let detail =
                 format!("{path} has {} of {} inodes free.", facts.free_inodes, facts.capacity_inodes);
-            let way_out = format!("Delete small files there. To find them: {}", filling.search("--inodes"));
+            let way_out =
+                format!("Delete small files there. To find them: {}", filling.search("-x --inodes"));
             add(code, detail, Some(way_out));
         }
         (DiskLevel::ReadOnly, _) => add(Code::DiskFull, filling.cause(), Some(filling.way_out())),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::numbers::millis;
+use plimsoll_proto::numbers::{counted, millis};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{GroupOffsets, GroupValue};
 
@@ -367,7 +367,7 @@ impl Coordinator {
         };
         let message = match members {
             0 => format!("group {name} had members a moment ago, which may reconnect; try again later"),
-            members => format!("group {name} has {members} members; stop them first"),
+            members => format!("group {name} has {}; stop them first", counted(members, "member")),
         };
         Err(ErrorDetail::not_written(Reason::GroupActive, message).retry_after(Duration::from_secs(10)))
     }

@@ -20,7 +20,7 @@ use plimsoll_proto::action::Action;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::numbers::millis;
+use plimsoll_proto::numbers::{counted, millis};
 use plimsoll_proto::v1::Actor;
 use plimsoll_storage::offsets::{GroupOffsets, OffsetValue, PendingOffsets};
 
@@ -208,7 +208,7 @@ pub(super) async fn report_release(
         });
         let records = match unread {
             Some(0) => continue,
-            Some(count) => format!("{count} unread records"),
+            Some(count) => counted(count, "unread record"),
             None => "the records after it".to_owned(),
         };
         let mut event = action

@@ -10,6 +10,7 @@ use plimsoll_host::memory::limits;
 use plimsoll_host::{Health, Host, Task, with_reflection};
 use plimsoll_proto::ids::{ClusterId, SpuId};
 use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::numbers::counted;
 use plimsoll_proto::topic::MESSAGE_BYTES_MAX;
 use plimsoll_proto::v1;
 use plimsoll_storage::fs::SharedDisk;
@@ -333,7 +334,7 @@ fn start_line(
                 None => volume.level.to_string(),
             };
             let capacity = ByteSize(volume.capacity_bytes);
-            format!("{} ({capacity}, {level}, {} replicas)", volume.path, volume.replicas)
+            format!("{} ({capacity}, {level}, {})", volume.path, counted(volume.replicas, "replica"))
         })
         .collect();
     let volumes = if volumes.is_empty() { "none".to_owned() } else { volumes.join(", ") };

@@ -80,7 +80,7 @@ pub(crate) async fn a_take_over_waits_for_each_disk_that_is_not_called_lost(stor
 
     let mut new = adopting(&mut old, 2, &[2], &store.flags()).await?;
     says(&new, TAKE_OVER, 1, "add --lost-nodes 1").await?;
-    says(&new, &format!("{TAKE_OVER} --lost-nodes 1 --wait"), 0, "1 topics").await?;
+    says(&new, &format!("{TAKE_OVER} --lost-nodes 1 --wait"), 0, "1 topic,").await?;
     // A disk that turns up later keeps its records.
     new.spu(1).kill();
     shell("rm -r \"$0\"; cp -a \"$1\" \"$0\"", &[new.data(1), old.cluster.data(1)])?;

@@ -138,7 +138,7 @@ pub(crate) async fn a_take_over_waits_for_the_end_of_the_original_and_keeps_clie
         eventually(PATIENCE, "a coordinator", ask).await
     };
     let (offsets, said) =
-        tokio::join!(early, says(&new, "cluster recover --take-over --lost-nodes 1 --wait", 0, "1 groups"));
+        tokio::join!(early, says(&new, "cluster recover --take-over --lost-nodes 1 --wait", 0, "1 group "));
     said?;
     assert_eq!(offsets?.get(&partition), Some(&Offset::new(70)?), "the first answer has the offset");
     says(&new, "cluster recover --take-over --lost-nodes 1", 0, "has ended before").await?;
@@ -175,7 +175,7 @@ pub(crate) async fn a_stray_producer_and_a_late_partition_do_no_harm(store: Stor
     client.producer("stray").build().await?.send(Record::new("idempotent")).await?.await?;
     says(&new, "cluster recover --take-over --lost-nodes 1", 1, "this cluster has topics").await?;
     client.admin().delete_topic("stray").await?;
-    says(&new, "cluster recover --take-over --lost-nodes 1", 0, "1 topics").await?;
+    says(&new, "cluster recover --take-over --lost-nodes 1", 0, "1 topic,").await?;
     let new = Rig::of(new, None).await?;
     new.client.producer("t").build().await?.send(record(2).partition(1)).await?.await?;
     is_complete(&new).await?;

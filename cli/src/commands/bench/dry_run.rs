@@ -11,6 +11,7 @@ use super::BenchProduceArgs;
 use crate::change::Change;
 use crate::commands::produce::Limits;
 use crate::exit::{Code, Failure, Outcome};
+use crate::words::counted;
 
 /// Number of leaders that are asked at the same time.
 const ASKED_AT_ONCE: usize = 8;
@@ -60,11 +61,11 @@ fn text(planned: &Planned) -> String {
         _ => "as fast as possible".to_owned(),
     };
     format!(
-        "send {} records of {}, {} in all, to {} partitions of topic {}, {pace}, with --acks {}",
-        planned.records,
+        "send {} of {}, {} in all, to {} of topic {}, {pace}, with --acks {}",
+        counted(planned.records, "record"),
         ByteSize(planned.record_bytes),
         ByteSize(planned.bytes),
-        planned.partitions,
+        counted(planned.partitions, "partition"),
         planned.topic,
         planned.acks,
     )

@@ -15,6 +15,7 @@ use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
 use crate::exit::{self, Failure, Outcome};
 use crate::output::say;
+use crate::words::counted;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The first heartbeats may not name the downloads yet.
@@ -217,14 +218,16 @@ fn in_words(found: &RecoverResponse, takes_over: bool, has_downloaded: bool) -> 
     if found.was_recovered {
         return format!("nothing: the recovery from {folder} has ended before, and is not repeated");
     }
+    let topics = counted(*topics, "topic");
+    let users = counted(*users, "user");
     if folder.is_empty() {
-        return format!("{topics} topics from the old disks, with the offsets of their groups");
+        return format!("{topics} from the old disks, with the offsets of their groups");
     }
     let purpose = if takes_over { "in the place of the old cluster" } else { "as a rehearsal" };
     if found.lacks_backup {
-        return format!("{topics} topics, {users} users and the groups on the old disks {purpose}");
+        return format!("{topics}, {users} and the groups on the old disks {purpose}");
     }
-    let mut what = format!("{topics} topics, {groups} groups and {users} users {purpose}");
+    let mut what = format!("{topics}, {} and {users} {purpose}", counted(*groups, "group"));
     if !found.remote_topics.is_empty() {
         what.push_str(&format!("; remote storage is turned on for {}", found.remote_topics.join(", ")));
     }

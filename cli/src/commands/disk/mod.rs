@@ -214,12 +214,14 @@ async fn show(args: DiskArgs, host: &Host) -> Outcome {
     print_wide(args.show, &disks, |disks, wide| disks.text(View::new(wide, now_ms)) + &missing)
 }
 
-/// The findings about the volumes of one node or of all, and about the topics that fill volumes.
+/// The findings about the volumes of one node or of all, about topics that fill them, and about nodes whose figures are old.
 fn of_disks(findings: &[Finding], spu: Option<u32>) -> Vec<Finding> {
-    let is_shown =
-        |case: &Case| matches!(case.subject, Subject::Volume(id, _) if spu.is_none_or(|spu| spu == id));
-    let about = |finding: &Finding| finding.about(|case| finding.code == RUNAWAY_CODE || is_shown(case));
-    findings.iter().filter_map(about).collect()
+    let is_shown = |code: &str, case: &Case| match case.subject {
+        Subject::Volume(id, _) => spu.is_none_or(|spu| spu == id),
+        Subject::Node(id) => code == health::Code::SpuOffline.name() && spu.is_none_or(|spu| spu == id),
+        _ => code == RUNAWAY_CODE,
+    };
+    findings.iter().filter_map(|finding| finding.about(|case| is_shown(finding.code, case))).collect()
 }
 
 impl Disks {

@@ -3,7 +3,7 @@
 use clap::Args;
 use plimsoll_advice::health::{self, Finding, Subject};
 use plimsoll_advice::reclaim::{Chosen, Committed, Plan, committed_for};
-use plimsoll_advice::remedies::{self, Remedy};
+use plimsoll_advice::remedies::{self, Measure, Remedy};
 use plimsoll_advice::savings::{self, Saving};
 use plimsoll_advice::typed::Typed;
 use plimsoll_client::GroupError;
@@ -80,7 +80,7 @@ pub(super) fn finding_of(findings: &[Finding], volume: &Chosen) -> Option<Findin
 }
 
 impl Advised {
-    /// Without `wide`, a volume that has no problem gets no advice to delete records.
+    /// Without `wide`, a volume that has no problem gets no advice to delete records, and no topic is to be deleted if less would do.
     pub(super) fn text(&self, wide: bool) -> String {
         let is_needed = self.finding.is_some() || self.plan.missing_bytes > 0;
         let mut text = self.state() + &deletions(&self.plan);
@@ -91,7 +91,12 @@ impl Advised {
         // The remedies below lower the limits.
         let holds = holds.filter(|held| wide || held.hold != SpaceHold::Retention.name());
         text.extend(holds.map(|held| held.line() + ".\n"));
-        let remedies: Vec<_> = self.remedies.iter().filter(|it| is_shown(it.frees_bytes)).collect();
+        let mut remedies: Vec<_> = self.remedies.iter().filter(|it| is_shown(it.frees_bytes)).collect();
+        let deletes_topic = |remedy: &Remedy| matches!(remedy.measure, Measure::Delete { .. });
+        if !wide && remedies.iter().any(|it| !deletes_topic(it) && it.frees_bytes >= self.plan.missing_bytes)
+        {
+            remedies.retain(|it| !deletes_topic(it));
+        }
         for remedy in &remedies {
             text += &format!(
                 "To free about {}, {}:\n  {}\n",
@@ -102,7 +107,7 @@ impl Advised {
         }
         if !remedies.is_empty() {
             text += "Add --dry-run to see the records that a command deletes.\n";
-        } else if is_needed {
+        } else if is_needed && self.plan.bytes < self.worthwhile_bytes {
             text += "No deletion or move of records would free enough to matter.\n";
         }
         text.extend(self.borrow.iter().map(|command| format!("{BORROW}:\n  {command}\n")));

@@ -68,9 +68,9 @@ pub(super) async fn replace(args: ReplaceArgs, host: &Host) -> Outcome {
             None => "their records".to_owned(),
         };
         let why = format!(
-            "EXPECTATION_FAILED: {} partitions had their only complete replica on the lost disk {place}, or on other missing disks: {}\n\
+            "EXPECTATION_FAILED: the only complete replica of {} was on the lost disk {place}, or on other missing disks: {}\n\
              mount the disks if they still exist; --force accepts the loss of {accepted}",
-            given_up.len(),
+            counted(given_up.len(), "partition"),
             named(&given_up)
         );
         return Err(Failure::new(Code::Failed, why));
@@ -87,7 +87,7 @@ pub(super) async fn replace(args: ReplaceArgs, host: &Host) -> Outcome {
     if !given_up.is_empty() {
         what.push_str(&format!(
             "; {} of them have no other complete replica: {}",
-            given_up.len(),
+            counted(given_up.len(), "partition"),
             named(&given_up)
         ));
     }

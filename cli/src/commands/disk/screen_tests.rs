@@ -178,12 +178,9 @@ impl Cluster {
             holds: facts.holds.clone(),
             ..Default::default()
         };
-        let remedy = |what: String, frees_bytes, command| Remedy {
-            what,
-            frees_bytes,
-            command,
-            measure: Measure::Drain,
-        };
+        let remedy =
+            |what: String, frees_bytes, command, measure| Remedy { what, frees_bytes, command, measure };
+        let topic = || self.topic.name.clone();
         let half = ByteSize(facts.used_bytes / 2);
         let limit = Typed::new("topic alter", &["orders"]).flag("--retention-bytes", half);
         let volume = Chosen { spu: SpuId(1), volume_id: facts.volume_id.clone(), path: facts.path.clone() };
@@ -194,11 +191,17 @@ impl Cluster {
             plan: Plan::new(&volume, answer, &image, None),
             finding: finding_of(findings, &volume),
             remedies: vec![
-                remedy(format!("limit each partition of orders to {half}"), half.0, limit),
+                remedy(
+                    format!("limit each partition of orders to {half}"),
+                    half.0,
+                    limit,
+                    Measure::Alter { topic: topic(), flag: "retention-bytes", value: half.to_string() },
+                ),
                 remedy(
                     "delete topic orders".to_owned(),
                     facts.used_bytes,
                     Typed::new("topic delete", &["orders"]),
+                    Measure::Delete { topic: topic() },
                 ),
             ],
             borrow: None,
@@ -267,6 +270,7 @@ fn a_topic_will_fill_the_disk() {
     let read_only_in_ms = Some(3 * 3_600_000);
     cluster.facts().forecast = Some(VolumeForecast { is_known: true, read_only_in_ms, ..Default::default() });
     cluster.grow(Some(TOPIC), 12 * GIB, true);
+    cluster.facts().fill_bytes_per_s = (12 << 30) / 3600;
     cluster.assert_screens("forecast");
 }
 

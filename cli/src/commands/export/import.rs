@@ -265,8 +265,9 @@ impl<'a> Import<'a> {
             (Some(Ok(())), Some(error)) => produce::failure(&error),
         };
         let state = format!(
-            "{} records were imported and {} failed; another import into this topic would write records twice",
-            summary.acked, summary.failed
+            "imported {}, and {} failed; another import into this topic would write records twice",
+            counted(summary.acked, "record"),
+            summary.failed
         );
         Err(after(failure, &state))
     }

@@ -244,11 +244,11 @@ fn jobs_text(jobs: &Jobs) -> String {
     let Jobs { accepted, rejected, redelivered, exhausted, dead_letters, dropped, .. } = jobs;
     let missing = match jobs.nodes_unknown {
         0 => String::new(),
-        nodes => format!("{nodes} nodes do not answer: these counts leave them out\n"),
+        nodes => format!("these counts leave out {} without an answer\n", counted(nodes, "node")),
     };
     format!(
         "since the nodes started: {accepted} accepted, {rejected} rejected, {redelivered} delivered again, {exhausted} at their \
-         limit of deliveries\n{dead_letters} dead letters were written, and {dropped} records were dropped without one\n{missing}"
+         limit of deliveries\ndead letters written: {dead_letters}; records dropped without one: {dropped}\n{missing}"
     )
 }
 

@@ -22,6 +22,7 @@ use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
 use crate::interrupts::Interrupts;
 use crate::output::{ShowArgs, one_cell, print, progress_done, say, warn};
+use crate::words::counted;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MirrorCommand {
@@ -258,7 +259,8 @@ async fn promote(args: PromoteArgs, host: &Host) -> Outcome {
         source.mirror(host).await?.promote(change.dry_run).await?
     };
     warn(promotion.warnings.iter().map(|text| one_cell(text).into_owned()).collect());
-    let what = format!("{} topics; {}", promotion.topics.len(), texts::completeness(&promotion, force));
+    let what =
+        format!("{}; {}", counted(promotion.topics.len(), "topic"), texts::completeness(&promotion, force));
     Change::with(change, format!("promote {what}"), format!("promoted {what}"), promotion).print(change)
 }
 

@@ -10,6 +10,7 @@ use plimsoll_mirror::Progress;
 use plimsoll_proto::numbers::millis;
 
 use crate::output::{one_cell, progress, progress_done, say};
+use crate::words::counted;
 
 /// Rates are averages over this time. A log gets one line of progress in it.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -59,10 +60,8 @@ impl ProgressLines {
             left_ms.filter(|_| lag_records > 0).map_or_else(String::new, |ms| format!(", {} left", span(ms)));
         self.samples.retain(|(at, it)| now < *at + PERIOD && it.partitions == partitions);
         self.samples.push_back((now, latest));
-        format!(
-            "{partitions} partitions, {} copied, {rate}/s, lag {lag_records}{left}",
-            ByteSize(copied_bytes)
-        )
+        let partitions = counted(partitions, "partition");
+        format!("{partitions}, {} copied, {rate}/s, lag {lag_records}{left}", ByteSize(copied_bytes))
     }
 }
 

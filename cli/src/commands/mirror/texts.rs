@@ -6,6 +6,7 @@ use plimsoll_host::config::ByteSize;
 use plimsoll_mirror::{Account, Kind, Plan, Promotion, Recopied, Shortfall, Verification};
 
 use crate::output::{one_cell, table};
+use crate::words::counted;
 
 const OPEN: &str = "shortfalls";
 const ACCEPTED: &str = "accepted or noted";
@@ -23,9 +24,9 @@ pub(super) fn plan(plan: &Plan) -> String {
     });
     let (needed, room) = (
         format!(
-            "the records that are not here yet need {} with {} replicas",
+            "the records that are not here yet need {} with {}",
             ByteSize(plan.needed_bytes),
-            plan.replicas
+            counted(plan.replicas, "replica")
         ),
         ByteSize(plan.room_bytes),
     );
@@ -48,9 +49,9 @@ pub(super) fn plan(plan: &Plan) -> String {
 
 pub(super) fn verification(found: &Verification) -> String {
     format!(
-        "{} records in {} partitions are equal\n{}",
-        found.records,
-        found.partitions,
+        "both sides are equal in {} of {}\n{}",
+        counted(found.records, "record"),
+        counted(found.partitions, "partition"),
         account(&found.shortfalls)
     )
 }
@@ -101,12 +102,15 @@ pub(super) fn completeness(promotion: &Promotion, is_forced: bool) -> String {
 
 /// `verb` is that for the deletion.
 pub(super) fn recopied(topics: &[Recopied], verb: &str) -> String {
-    let one = |Recopied { topic, only_here, saved_in }: &Recopied| match (only_here, saved_in) {
-        (0, _) => format!("topic {topic} here, whose records the source has"),
-        (_, Some(saved_in)) => format!(
-            "topic {topic} here, after saving the {only_here} records that only this side has in topic {saved_in}"
+    let one = |Recopied { topic, only_here, saved_in }: &Recopied| match (
+        counted(*only_here, "record"),
+        saved_in,
+    ) {
+        _ if *only_here == 0 => format!("topic {topic} here, whose records the source has"),
+        (records, Some(saved_in)) => format!(
+            "topic {topic} here, after saving the {records} that only this side has in topic {saved_in}"
         ),
-        (_, None) => format!("topic {topic} here, with {only_here} records that only this side has"),
+        (records, None) => format!("topic {topic} here, with {records} that only this side has"),
     };
     let all: Vec<String> = topics.iter().map(one).collect();
     format!("{verb} {}; `plimsoll mirror run` then copies afresh", all.join("; "))

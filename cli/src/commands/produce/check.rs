@@ -108,10 +108,10 @@ pub(super) async fn run(args: &ProduceArgs, host: &Host, input: &mut Input) -> O
         }
     }
     keyless.end(checked.records);
-    let failed = checked.failed;
+    let failed = counted(checked.failed, "line");
     let first_error = checked.first_error.clone().unwrap_or_default();
     let would = format!(
-        "send {} of {} to topic {}, and {failed} lines cannot be sent",
+        "send {} of {} to topic {}, and {failed} cannot be sent",
         counted(checked.records, "record"),
         ByteSize(checked.bytes),
         checked.topic

@@ -246,10 +246,10 @@ pub(crate) async fn finish(
 
 pub(crate) fn summary_text(summary: &Summary) -> String {
     let mut line = format!(
-        "{} acknowledged, {} failed; {} batches refused, {}; {}.{:03} s, {} records/s; latency p50 {}, p99 {}",
+        "{} acknowledged, {} failed; {} refused, {}; {}.{:03} s, {} records/s; latency p50 {}, p99 {}",
         counted(summary.acked, "record"),
         summary.failed,
-        summary.refused,
+        if summary.refused == 1 { "1 batch".to_owned() } else { format!("{} batches", summary.refused) },
         counted(summary.rerouted, "reroute"),
         summary.elapsed_ms / 1000,
         summary.elapsed_ms % 1000,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::words::counted;
 use plimsoll_client::{ProduceErrorKind, Reason};
 
 /// Shortest pause between two messages about the same kind of failure.
@@ -32,9 +33,9 @@ impl Failures {
         if now.saturating_sub(kind.told_at) < TOLD_EVERY {
             return None;
         }
-        let untold = std::mem::take(&mut kind.untold);
+        let untold = counted(std::mem::take(&mut kind.untold), "more record");
         kind.told_at = now;
-        Some(format!("{place}: {untold} more records failed since the last message: {error}"))
+        Some(format!("{place}: {untold} failed since the last message: {error}"))
     }
 }
 

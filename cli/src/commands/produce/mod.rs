@@ -22,6 +22,7 @@ use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::interrupts::Interrupts;
 use crate::output::{print, progress, progress_done, say};
+use crate::words::counted;
 use crate::{given, known};
 pub(crate) use check::Limits;
 pub(crate) use deliveries::{Deliveries, Summary, failure, finish, summary_text, watch_refusals};
@@ -330,7 +331,7 @@ async fn send_lines(
         }
         let number = line.number;
         let record = args.record(&line, &mut keyless).map_err(|why| {
-            let why = format!("line {number}: {why}\n{sent} records were sent before it, none after");
+            let why = format!("line {number}: {why}\nsent {} before it, none after", counted(sent, "record"));
             Failure::new(Code::Failed, why)
         })?;
         deliveries.send(producer, number, record).await;

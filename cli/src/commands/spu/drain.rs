@@ -74,21 +74,21 @@ async fn wait(client: &Client, id: SpuId, limit: Duration, host: &Host) -> Outco
             let why = format!("storage node {id} is {} now: the drain was cancelled", words::duty(left.duty));
             return Err(Failure::new(Code::Failed, why));
         }
+        let kept = format!("storage node {id} still has {}", counted(left.all, "replica"));
         if left.stuck.len() == left.all {
             let why = format!(
-                "{} replicas stay on storage node {id}: no other serving node can take {}\nadd a node, or cancel the drain with `plimsoll spu online {id}`",
-                left.all,
+                "{kept}: no other serving node can take {}\nadd a node, or cancel the drain with `plimsoll spu online {id}`",
                 named(&left.stuck)
             );
             return Err(Failure::new(Code::Failed, why));
         }
         if now >= until {
-            let why = format!("{} replicas are left on storage node {id}; the drain continues", left.all);
+            let why = format!("{kept}; the drain continues");
             return Err(Failure::new(Code::TimedOut, why));
         }
         if now >= tell_at {
             let lacking = missing_room(client, id).await.map(|text| format!("; {text}")).unwrap_or_default();
-            say(format!("{} replicas are left on storage node {id}{lacking}", left.all));
+            say(format!("{kept}{lacking}"));
             tell_at = now.saturating_add(PROGRESS);
         }
         // A change ends the wait at once. Otherwise look again when the next message is due.

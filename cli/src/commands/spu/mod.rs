@@ -163,7 +163,7 @@ fn list_table(spus: &[Spu]) -> String {
             ]
         })
         .collect();
-    table(&["spu", "address", "state", "duty", "rack", "heard", "led", "replicas", "volumes"], &rows)
+    table(&["spu", "address", "state", "duty", "rack", "heard", "leads", "replicas", "volumes"], &rows)
 }
 
 fn describe(spu: &Spu) -> String {
@@ -193,7 +193,7 @@ fn describe(spu: &Spu) -> String {
         spu.incarnation,
         spu.leaders,
         spu.replicas,
-        table(&["volume", "level", "not free", "led", "why"], &rows)
+        table(&["volume", "level", "not free", "leads", "why"], &rows)
     )
 }
 

@@ -154,7 +154,7 @@ fn volume_table(model: &Model, area: Rect, paint: Paint) -> Table<'static> {
     let mut header = vec!["spu", "level", "not free", "free", "full in"];
     if wide {
         widths.extend([12, 9, 7, 8]);
-        header.extend(["fills", "capacity", "led", "refused", "volume", "why"]);
+        header.extend(["fills", "capacity", "leads", "refused", "volume", "why"]);
     } else {
         header.push("why");
     }
@@ -180,7 +180,7 @@ fn topic_table(model: &Model, area: Rect) -> Table<'static> {
     });
     let name = if area.width >= WIDE { 60 } else { 26 };
     let widths = [name, 10, 9, 9, 13, 10].map(Constraint::Length);
-    let header = ["topic", "partitions", "led", "in sync", "records", "records/s"];
+    let header = ["topic", "partitions", "with leader", "in sync", "records", "records/s"];
     Table::new(rows, widths).header(Row::new(header).style(bold())).block(titled("topics"))
 }
 

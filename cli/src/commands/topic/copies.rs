@@ -106,7 +106,7 @@ fn told(verb: &str, topics: &[Raised]) -> String {
     }
     let one = |raised: &Raised| {
         let Raised { topic, before, replicas, added } = raised;
-        format!("{} to topic {topic}: copies {before} -> {replicas}", counted(added, "replica"))
+        format!("{} to topic {topic}: copies {before} -> {replicas}", counted(*added, "replica"))
     };
     format!("{verb} {}", topics.iter().map(one).collect::<Vec<_>>().join("; "))
 }

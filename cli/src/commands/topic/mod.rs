@@ -285,8 +285,16 @@ fn list_table(topics: &Many, wide: bool) -> String {
             row
         })
         .collect();
-    let mut header =
-        vec!["topic", "partitions", "led", "replicas", "min in sync", "on pressure", "records", "on disks"];
+    let mut header = vec![
+        "topic",
+        "partitions",
+        "with leader",
+        "replicas",
+        "min in sync",
+        "on pressure",
+        "records",
+        "on disks",
+    ];
     if wide {
         header.extend(["kept", "flush", "id"]);
     }

@@ -478,7 +478,7 @@ fn a_topic_that_fills_several_disks_is_one_member_with_its_hold() {
     }
     let [finding] = &world.findings()[..] else { panic!("{:?}", world.findings()) };
     assert_eq!(finding.cause, "It is refused on /data of node 1 and 1 more disk: it has grown.");
-    assert!(finding.way_out.starts_with("Its records are not read by an active group"), "{finding:?}");
+    assert!(finding.way_out.starts_with("Its records wait for a consumer group"), "{finding:?}");
     assert_eq!(finding.next, "plimsoll disk plan --spu 1");
 }
 

@@ -411,7 +411,7 @@ async fn a_cleaned_log_that_lost_a_file_is_damaged_and_takes_no_deleted_value_fr
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_volume_full_of_live_keys_says_so_and_keeps_them() {
+async fn a_full_volume_keeps_live_keys_and_does_not_blame_a_few() {
     simulate(async |world| {
         world.write("a=1 b=2 a=3").await;
         world.cluster.node(1).disk.take_all_bytes();
@@ -420,7 +420,7 @@ async fn a_volume_full_of_live_keys_says_so_and_keeps_them() {
             panic!("it has no room")
         };
         assert_eq!(refusal.reason(), Reason::DiskFull);
-        assert!(refusal.message.ends_with("only live keys are left"), "{}", refusal.message);
+        assert!(!refusal.message.contains("keys"), "a few bytes are no cause: {}", refusal.message);
         assert_eq!(world.cleaning(1).waits_for(), CleaningWait::Records);
         assert_eq!(world.held(1).await.unwrap(), "b=2 a=3");
     })

@@ -107,10 +107,6 @@ impl RoomAccounts {
                 let retry_after = logs.volume.level().retry_after(logs.now());
                 let mut detail = logs.context.place.disk_full(&facts, shortage.cause, shortage.needed_bytes);
                 detail.message += &self.holds.in_words(facts.capacity_bytes);
-                if let Some(cleaning) = self.cleaning.facts() {
-                    let (bytes, wait) = (cleaning.bytes, cleaning.waits_for().in_words());
-                    detail.message += &format!("; compacted topics take {bytes} bytes: {wait}");
-                }
                 name_failure(logs, detail).retry_after(retry_after)
             }
         }
