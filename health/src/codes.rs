@@ -25,6 +25,7 @@ codes! {
         effect "None yet, but the quorum tolerates fewer failures."
         remedy "Start that controller, or repair its network or its disk. If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`)."
         next "Start it again, or repair its network. To see the controllers:" "plimsoll cluster status"
+        follows [SpuOffline, SpuSuspect]
         alert page(60, Per::Controller, Source::Leader);
     ControllerDisk "CONTROLLER_DISK" Degraded
         says "The {disk|disks} of {} {is|are} full." "No topics or replicas can be added while it leads."
@@ -61,6 +62,7 @@ codes! {
         effect "In-sync replicas on other nodes lead its partitions, which have one copy less. A partition without such a replica is down: see PARTITION_NO_LEADER."
         remedy "Start the node again. If it will not come back, move its replicas to other nodes (`plimsoll spu drain SPU`). When it has none left, remove it (`plimsoll spu remove SPU`)."
         next "Start it again. If it is gone for good, move its replicas:" "plimsoll spu drain SPU --dry-run"
+        follows [VolumeStalled]
         alert page(30, Per::Node, Source::Entry);
     SpuOutOfService "SPU_OUT_OF_SERVICE" Note
         says "{} {is|are} out of service." "{It gets|They get} no new replicas."
@@ -76,6 +78,13 @@ codes! {
         remedy "Wait some seconds for the result, then check the node."
         next "Wait some seconds. The node then answers again, or others take over." "plimsoll cluster health"
         alert ticket(300, Per::Node, Source::State);
+    SpuUnreachable "SPU_UNREACHABLE" Degraded
+        says "{} can't be reached by other nodes." "Replicas can't copy from {it|them}."
+        cause "A storage node sends heartbeats, but another node gets no connection to it. Or it has lost its leaderships repeatedly, because its followers got no answer in time."
+        effect "Its followers fall out of sync. If too few are left, writes wait until another node leads."
+        remedy "Repair the network or the firewall between the nodes that the finding names, or correct the address that the node advertises. If its link is too slow for its followers, `plimsoll spu cordon SPU` keeps leaderships from returning to it."
+        next "Repair the network or the firewall between them, or correct that address." "plimsoll spu list"
+        alert page(60, Per::Cluster, Source::Leader);
     MemoryLow "MEMORY_LOW" Degraded
         says "{} {is|are} short of memory." "Clients may be slower."
         cause "A storage node has little memory left. The finding names the limit that binds: the machine, a control group, or its part for producers."
@@ -155,7 +164,6 @@ codes! {
         effect "Its leaderships move and its replicas leave the in-sync sets."
         remedy "Look for stuck IO on that device (dmesg, iostat)."
         next "Look for stuck IO on that device (dmesg, iostat). The node goes on when the disk answers." "plimsoll disk --spu SPU"
-        follows [SpuOffline]
         alert page(30, Per::Volume, Source::Entry);
     ObjectStoreFailed "OBJECT_STORE_FAILED" Critical
         says "The object store can't be used." "Uploads wait, and so do consumers of uploaded records."
@@ -274,7 +282,7 @@ codes! {
         effect "Writes with acks=all are refused with NOT_ENOUGH_IN_SYNC."
         remedy "Bring back the nodes and disks that hold its replicas."
         next "Bring back the nodes that hold the other replicas. To see them:" "plimsoll topic describe TOPIC"
-        follows [TopicFillsDisk, SpuOffline, SpuOutOfService, SpuSuspect, VolumeFailed, VolumeStalled, DiskFull, DiskHeld, DiskDrill, PartitionNoLeader]
+        follows [TopicFillsDisk, SpuOffline, SpuOutOfService, SpuSuspect, VolumeFailed, VolumeStalled, DiskFull, DiskHeld, DiskDrill, SpuUnreachable, PartitionNoLeader]
         alert page(120, Per::Cluster, Source::State);
     PartitionRefuses "PARTITION_REFUSES" Critical
         says "{A partition takes|Partitions take} no records." "Producers of {} are refused; consumers work."
@@ -290,7 +298,7 @@ codes! {
         effect "The partition is served as usual, but has fewer copies than configured."
         remedy "Bring back the nodes and disks that hold its replicas; the replicas catch up automatically."
         next "The replicas catch up by themselves if their nodes run. To see them:" "plimsoll topic describe TOPIC"
-        follows [TopicFillsDisk, SpuOffline, SpuOutOfService, SpuSuspect, VolumeFailed, VolumeStalled, DiskFull, DiskHeld, DiskDrill, PartitionNoLeader, PartitionBelowMinInSync]
+        follows [TopicFillsDisk, SpuOffline, SpuOutOfService, SpuSuspect, VolumeFailed, VolumeStalled, DiskFull, DiskHeld, DiskDrill, SpuUnreachable, PartitionNoLeader, PartitionBelowMinInSync]
         alert ticket(300, Per::Volume, Source::State);
     OffsetsFewCopies "OFFSETS_FEW_COPIES" Degraded
         says "The offsets of groups have too few copies." "A lost node can stop groups, or lose their offsets."
@@ -436,13 +444,6 @@ codes! {
         remedy "Repair the receiver, or correct its URL in the settings of the controllers. Then run `plimsoll alert test`."
         next "Repair the receiver, or correct its URL. To test it:" "plimsoll alert test"
         alert ticket(120, Per::Receiver, Source::Leader);
-    ClusterHeadroom "CLUSTER_HEADROOM" Degraded
-        says "The cluster has no room to replace a lost node." "After such a loss, partitions would keep a copy less."
-        cause "If the fullest storage node were lost, the others could not take its records and stay above their throttle marks."
-        effect "None now. But after the loss of a node, the others have no room for all its replicas."
-        remedy "Add a node or disks, or shorten retention."
-        next "Add a node or disks, or shorten retention. To see the disks and topics:" "plimsoll disk"
-        alert ticket(1800, Per::Cluster, Source::AllNodes);
     MoveStalled "MOVE_STALLED" Degraded
         says "{A move of replicas stands|Moves of replicas stand} still." "The old replicas stay."
         cause "A move of replicas has copied nothing for 30 s."

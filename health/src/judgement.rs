@@ -17,8 +17,6 @@ pub struct Alarm {
     pub summary: String,
     /// True if each of its members follows from a problem that pages.
     pub has_paged_cause: bool,
-    /// False if it has no alert, or if the page for its cause says enough.
-    pub needs_person: bool,
 }
 
 /// The result of one look of the leading controller.
@@ -74,11 +72,7 @@ impl Judgement {
             let unexplained = members.iter().find(|(_, places)| pages.of(key.0, places).is_none());
             let (first, _) = unexplained.or(members.first())?;
             let has_paged_cause = unexplained.is_none();
-            let needs_person = urgency(key).is_some() && !has_paged_cause;
-            Some((
-                key.clone(),
-                Alarm { summary: summary(first, members.len() - 1), has_paged_cause, needs_person },
-            ))
+            Some((key.clone(), Alarm { summary: summary(first, members.len() - 1), has_paged_cause }))
         };
         Self { alarms: members.iter().filter_map(alarm).collect(), causes, unheard: rules::unheard(picture) }
     }

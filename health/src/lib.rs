@@ -30,5 +30,5 @@ pub use code::{Page, Severity, runbook};
 pub use codes::{CODES, Code};
 pub use finding::{Case, Finding, Incident, Verdict, findings_about, incidents, verdict};
 pub use judgement::{Alarm, Judgement};
-pub use rules::{Picture, findings, take_own_answer};
+pub use rules::{OFFLINE_STALLED, OFFLINE_UNHEARD, Picture, findings, take_own_answer};
 pub use subject::Subject;

@@ -256,6 +256,21 @@ mod long_seeds {
         panic!("only {trials:?}");
     }
 
+    #[test]
+    fn health_names_the_cause_of_each_fault_of_the_witness() {
+        let mut faults = std::collections::BTreeSet::new();
+        for seed in 1..=30 {
+            let lines = whole_with(seed, &Features::of([Feature::Witness])).lines;
+            faults.extend(
+                lines.iter().filter_map(|line| Some(line.split_once("health must explain")?.1.to_owned())),
+            );
+            if faults.len() == 4 {
+                return;
+            }
+        }
+        panic!("only {faults:?}");
+    }
+
     /// Compares a run with operators, relief and a consumer group in this process and in another one.
     #[test]
     fn one_seed_twice_is_the_same_run() {

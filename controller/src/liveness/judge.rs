@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use plimsoll_health::{OFFLINE_STALLED, OFFLINE_UNHEARD};
 use plimsoll_proto::ids::{Incarnation, SpuId, VolumeId};
 
 use super::flaps::Flaps;
@@ -140,7 +141,7 @@ impl Judge {
                 let (incarnation, expected) = (track.incarnation, record.state);
                 commands.push(Command::SetSpuState { spu, incarnation, expected, wanted, reason });
             }
-            if (reason == SILENT || reason == UNHEARD)
+            if (reason == SILENT || reason == OFFLINE_UNHEARD)
                 && self.silenced.iter().all(|(_, silenced)| *silenced != spu)
             {
                 self.silenced.push_back((now, spu));
@@ -178,9 +179,6 @@ impl Judge {
 /// Reason of a node that is online without waiting for `join_age`.
 pub const JOINED_NEW_CLUSTER: &str = "joined a new cluster";
 const SILENT: &str = "silent";
-/// The node answers probes but sends no heartbeats. It can't change an in-sync set and hears no decisions, so
-/// the partitions that it leads must not wait for it for ever.
-const UNHEARD: &str = "answers, but sends no heartbeats";
 
 fn take_sights(track: &mut Track, at: Duration, started: Duration, direct: Sight, through: &[Sight]) {
     if track.last_heard > started {
@@ -214,14 +212,16 @@ fn verdict(
     let answered =
         track.answered.is_some_and(|at| at > track.last_heard && now.saturating_sub(at) < settings.confirm);
     let hold = if held || answered { settings.mass_hold } else { Duration::ZERO };
+    // A node that answers probes but sends no heartbeats can't change an in-sync set and hears no decisions. So the
+    // partitions that it leads must not wait for it for ever.
     if silence >= settings.offline_after().saturating_add(hold) {
-        return Some((SpuState::Offline, if answered { UNHEARD } else { SILENT }));
+        return Some((SpuState::Offline, if answered { OFFLINE_UNHEARD } else { SILENT }));
     }
     // An offline node registers again at once. If its disks are still stuck, it stays at joining: its volumes
     // are stalled, so it leads nothing and the alerts name it. Another offline verdict would only repeat the
     // same fault, again and again.
     if record.state != SpuState::Joining && track.all_stuck(record, settings.node_stalled_after) {
-        return Some((SpuState::Offline, "disk_stall"));
+        return Some((SpuState::Offline, OFFLINE_STALLED));
     }
     if silence >= settings.suspect_after {
         let newly = matches!(record.state, SpuState::Joining | SpuState::Online);

@@ -1,6 +1,6 @@
 //! Controllers that are missing, have failed or lack room.
 
-use plimsoll_proto::v1::{ClusterStatusResponse, ControllerStatus};
+use plimsoll_proto::v1::{ClusterStatusResponse, ControllerStatus, SpuInfo, SpuState};
 
 use super::nodes::wrong_clock;
 use super::{Picture, process};
@@ -33,12 +33,12 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
                 controller.controller_id
             ));
         } else if !controller.reachable && status.leader != 0 {
-            found.add_at(
-                subject.clone(),
-                Code::ControllerDown,
-                member(name.clone(), &format!("It does not answer at {}.", controller.address)),
-                Vec::new(),
-            );
+            let member = member(name.clone(), &format!("It does not answer at {}.", controller.address));
+            let down = found.add_at(subject.clone(), Code::ControllerDown, member, Vec::new());
+            let machine = lost_machine(picture, &controller.address);
+            if let Some(node) = machine.and_then(|machine| nodes_on(picture, machine).next()) {
+                down.places = vec![Subject::Node(node.spu_id)];
+            }
         }
         // The last report of a silent controller says nothing about its present state.
         if controller.disk_full && controller.reachable {
@@ -56,6 +56,28 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
             found.add_at(subject, Code::ClocksDiffer, member(name, &detail), Vec::new());
         }
     }
+}
+
+/// The host of this address, if it has a controller, and all servers with that host are down.
+pub(super) fn lost_machine<'a>(picture: &Picture<'_>, address: &'a str) -> Option<&'a str> {
+    let machine = host(address)?;
+    let controllers =
+        || picture.status.controllers.iter().filter(|controller| host(&controller.address) == Some(machine));
+    let is_lost = picture.status.leader != 0
+        && controllers().count() > 0
+        && controllers().all(|controller| !controller.reachable && controller.failure.is_empty())
+        && nodes_on(picture, machine)
+            .all(|node| matches!(node.state(), SpuState::Suspect | SpuState::Offline));
+    is_lost.then_some(machine)
+}
+
+fn nodes_on<'a>(picture: &Picture<'a>, machine: &'a str) -> impl Iterator<Item = &'a SpuInfo> + use<'a> {
+    let nodes = picture.status.spus.iter().flat_map(|spu| &spu.info);
+    nodes.filter(move |node| host(&node.address) == Some(machine))
+}
+
+fn host(address: &str) -> Option<&str> {
+    address.rsplit_once(':').map(|(host, _)| host)
 }
 
 /// Adds what only a controller itself knows: the state of its process, and the reason if it runs but takes no part.

@@ -6,10 +6,10 @@ mod controllers;
 mod copies;
 mod few_copies;
 mod filling;
-mod headroom;
 mod hidden;
 mod holds;
 mod kept;
+mod links;
 mod logins;
 mod mirror;
 mod moves;
@@ -30,6 +30,7 @@ mod volumes;
 use std::collections::BTreeSet;
 
 pub use controllers::take_own_answer;
+pub use nodes::{OFFLINE_STALLED, OFFLINE_UNHEARD};
 use plimsoll_proto::v1::{
     AlertReceiver, ClusterEvent, ClusterStatusResponse, SpuState, SpuStatus, TopicInfo, VolumeFacts,
 };
@@ -95,7 +96,6 @@ pub(crate) fn occurrences(picture: &Picture<'_>) -> Occurrences {
     moves::look(picture, &mut found);
     moves::racks(picture, &mut found);
     compaction::not_started(picture, &mut found);
-    headroom::look(picture, &mut found);
     users::groups(picture, &mut found);
     queues::look(picture, &mut found);
     users::receivers(picture, &mut found);
@@ -104,6 +104,7 @@ pub(crate) fn occurrences(picture: &Picture<'_>) -> Occurrences {
 
 fn look_at_node(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrences) {
     nodes::look(picture, spu, found);
+    links::look(spu, found);
     object_store::look(spu, found);
     let Some(info) = spu.info.as_ref().filter(|info| !nodes::is_emptied(picture, info)) else { return };
     for known in &info.volumes {

@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use plimsoll_proto::steady::CLOCKS_DIFFER;
-use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus};
+use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus, VolumeState};
 
-use super::{Picture, STALE_MS, process};
-use crate::finding::{Member, Occurrences};
+use super::{Picture, STALE_MS, controllers, process};
+use crate::finding::{Member, Occurrence, Occurrences};
 use crate::{Code, Subject, words};
+
+/// The reason in the event of a node that is offline because none of its disks responds.
+pub const OFFLINE_STALLED: &str = "disk_stall";
+/// The reason in the event of a node that is offline although it answers probes.
+pub const OFFLINE_UNHEARD: &str = "answers, but sends no heartbeats";
 
 pub(super) fn look(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrences) {
     let info = spu.info.clone().unwrap_or_default();
@@ -65,7 +70,11 @@ pub(super) fn look(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrenc
         // The node runs, but it can't register without a volume. The findings of its volumes report that.
         SpuState::Offline | SpuState::Suspect if waits_for_disks(spu) => {}
         SpuState::Offline if info.duty() != SpuDuty::Offline => {
-            found.add_at(Subject::Node(id), Code::SpuOffline, member(silence()), names());
+            explain(
+                picture,
+                &info,
+                found.add_at(Subject::Node(id), Code::SpuOffline, member(silence()), names()),
+            );
         }
         SpuState::Suspect => {
             found.add_at(Subject::Node(id), Code::SpuSuspect, member(silence()), names());
@@ -79,6 +88,35 @@ pub(super) fn look(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrenc
         | SpuState::Joining
         | SpuState::Unspecified => {}
     }
+}
+
+/// Gives the finding of an offline node the reason that the controllers know, if starting its process would not help.
+fn explain(picture: &Picture<'_>, info: &SpuInfo, offline: &mut Occurrence) {
+    let verdict =
+        picture.events.iter().find(|event| event.index == info.since_index && event.kind == "spu_state");
+    let reason = verdict.map_or("", |event| event.reason.as_str());
+    let in_service = || info.volumes.iter().filter(|volume| volume.state() != VolumeState::Failed);
+    let all_hang =
+        in_service().count() > 0 && in_service().all(|volume| volume.state() == VolumeState::Stalled);
+    if all_hang {
+        offline.places =
+            in_service().map(|volume| Subject::Volume(info.spu_id, volume.path.clone())).collect();
+    }
+    let (detail, way_out) = if all_hang || reason == OFFLINE_STALLED {
+        ("None of its disks responds.".to_owned(), "Look for stuck IO there (dmesg, iostat).")
+    } else if let Some(machine) = controllers::lost_machine(picture, &info.address) {
+        let detail = format!("The controller on {machine} is down, too, so that machine seems lost.");
+        (detail, "Start the machine again. If it is gone for good, move its replicas:")
+    } else if reason == OFFLINE_UNHEARD {
+        (
+            "It has answered probes, but sends no heartbeats.".to_owned(),
+            "Repair its network to the controllers.",
+        )
+    } else {
+        return;
+    };
+    offline.member.detail = detail;
+    offline.way_out = Some(way_out.to_owned());
 }
 
 /// Returns whether a node was taken out of service, has stopped and has no replicas. Then nothing is missing,

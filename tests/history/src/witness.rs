@@ -54,7 +54,7 @@ fn troubles_of(said: &Said) -> &'static [Trouble] {
         Store, Unread,
     };
     match said.code.as_str() {
-        "CONTROLLER_NO_QUORUM" | "SPU_OFFLINE" | "SPU_SUSPECT" => &[Outage],
+        "CONTROLLER_NO_QUORUM" | "SPU_OFFLINE" | "SPU_SUSPECT" | "SPU_UNREACHABLE" => &[Outage],
         "VOLUME_FAILED" | "VOLUME_STALLED" => &[Outage],
         // A filesystem may report impossible figures.
         "DISK_UNKNOWN" => &[Outage, Room],
@@ -62,7 +62,6 @@ fn troubles_of(said: &Said) -> &'static [Trouble] {
         "CONTROLLER_DOWN" => &[Outage],
         "CONTROLLER_DISK" | "DISK_FULL" | "DISK_NEARFULL" | "DISK_HELD" => &[Room],
         "RECLAIM_BLOCKED" | "RECLAIM_CANNOT_KEEP_UP" | "TOPIC_FILLS_DISK" | "OFFSETS_NEARFULL" => &[Room],
-        "CLUSTER_HEADROOM" => &[SmallDisks, Room],
         "MEMORY_LOW" | "MEMORY_CRITICAL" | "OPEN_FILES" => &[Resources],
         "PARTITION_REFUSES" => &[Outage, Room, Resources],
         "PARTITION_NO_LEADER" | "PARTITION_BELOW_MIN_IN_SYNC" | "PARTITION_UNDER_REPLICATED" => {
@@ -132,9 +131,9 @@ impl Said {
         }
     }
 
-    /// The node at which the trouble must be. Findings about room for a node's replicas name that node, but others lack the room.
+    /// The node at which the trouble must be. The finding about room for a node's replicas names that node, but others lack the room.
     fn node(&self) -> Option<u32> {
-        if ["NO_ROOM_TO_MOVE", "CLUSTER_HEADROOM"].contains(&&*self.code) {
+        if self.code == "NO_ROOM_TO_MOVE" {
             return None;
         }
         self.member.strip_prefix("spu ")?.split(' ').next()?.parse().ok()
@@ -277,12 +276,10 @@ mod tests {
 
     #[test]
     fn the_replicas_of_a_node_may_lack_room_because_another_node_is_full() {
-        for code in ["NO_ROOM_TO_MOVE", "CLUSTER_HEADROOM"] {
-            let mut witness = Witness::default();
-            assert!(witness.hear(s(0), said(code, "spu 1")).is_err());
-            witness.trouble(s(0), Trouble::Room, Some(2));
-            assert_eq!(witness.hear(s(1), said(code, "spu 1")), Ok(()));
-        }
+        let mut witness = Witness::default();
+        assert!(witness.hear(s(0), said("NO_ROOM_TO_MOVE", "spu 1")).is_err());
+        witness.trouble(s(0), Trouble::Room, Some(2));
+        assert_eq!(witness.hear(s(1), said("NO_ROOM_TO_MOVE", "spu 1")), Ok(()));
     }
 
     #[test]

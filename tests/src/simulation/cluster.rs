@@ -46,7 +46,7 @@ const AFTERMATH_LOG_LINES: u64 = 30;
 /// The leading controller logs when a topic is created, spills and gets a replica, and when it stops and resumes on a disk that fills twice.
 const LOG_LINES_PER_TOPIC: u64 = 7;
 /// Kafka clients add two topics, and the settings of two groups. The drain of a disk adds three topics and
-/// two events, and the lack of memory and the trials of the witness two of each. The topic that keeps unread records
+/// two events, the lack of memory two of each, and the trials of the witness one topic more. The topic that keeps unread records
 /// is altered once more, and has an alert, which may come and go twice.
 const FEATURE_LOG_LINES: [(Feature, u64); 6] = [
     (Feature::Kafka, 2 * LOG_LINES_PER_TOPIC + 2),
@@ -54,7 +54,7 @@ const FEATURE_LOG_LINES: [(Feature, u64); 6] = [
     (Feature::Kept, LOG_LINES_PER_TOPIC + 5),
     (Feature::DiskDrain, 3 * LOG_LINES_PER_TOPIC + 2),
     (Feature::Memory, 2 * LOG_LINES_PER_TOPIC + 2),
-    (Feature::Witness, 2 * LOG_LINES_PER_TOPIC + 2),
+    (Feature::Witness, 3 * LOG_LINES_PER_TOPIC + 2),
 ];
 /// A restart after the faults of the plan counts like a kill and a start among them.
 const LOG_LINES_PER_RESTART: u64 = 2 * LOG_LINES_PER_FAULT;

@@ -89,8 +89,16 @@ async fn all_volumes(run: &mut Run, times: u32) -> anyhow::Result<()> {
         let case = run.begin_case(&format!("all disks of spu {spu} are frozen for {SECONDS} s")).await?;
         let (began, wall_ms) = (run.now(), run.host.clock.wall_ms());
         let frozen = disks.iter().map(|disk| Frozen::start(disk, SECONDS)).collect::<Result<Vec<_>, _>>()?;
-        run.pause(f64::from(SECONDS) - 1.0).await;
+        run.pause(f64::from(SECONDS) - 10.0).await;
+        let findings = Box::pin(plimsoll_advice::health::look(&run.client, &run.host)).await?.findings;
+        let until_thaw =
+            Duration::from_secs((SECONDS - 1).into()).saturating_sub(run.now().saturating_sub(began));
+        run.pause(until_thaw.as_secs_f64()).await;
         run.expect(!run.online(spu), || format!("spu {spu} is online although all its disks are frozen"));
+        let offline = findings.iter().find(|finding| finding.code == "SPU_OFFLINE");
+        run.expect(offline.is_none_or(|finding| finding.caused_by == Some("VOLUME_STALLED")), || {
+            format!("health does not blame the disks: {findings:?}")
+        });
         let flows = run.first_ack(began + Duration::from_secs(30), |_| true).is_some();
         run.expect(flows, || "the other nodes acknowledge nothing".to_owned());
         let rest = Duration::from_secs(SECONDS.into()).saturating_sub(run.now().saturating_sub(began));

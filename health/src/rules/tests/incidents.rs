@@ -24,7 +24,13 @@ fn judged(world: &World, committed: &[(&str, &str)]) -> Judgement {
 
 fn sent(world: &World, committed: &[(&str, &str)]) -> Vec<String> {
     let judgement = judged(world, committed);
-    let alarms = judgement.alarms().iter().filter(|(_, alarm)| alarm.needs_person);
+    let has_alert = |code: Code, subject: &Subject| {
+        let is_raised = committed.contains(&(code.name(), subject.to_string().as_str()));
+        code.alerting().is_some_and(|alerting| is_raised || !alerting.is_committed())
+    };
+    let alarms = judgement.alarms().iter();
+    let alarms =
+        alarms.filter(|((code, subject), alarm)| has_alert(*code, subject) && !alarm.has_paged_cause);
     alarms.map(|((code, subject), _)| format!("{} {subject}", code.name())).collect()
 }
 
@@ -74,7 +80,7 @@ fn a_dead_node_is_one_page_but_hides_no_copy_that_is_missing_elsewhere() {
     go_offline(&mut world);
     world.partition().in_sync = vec![2];
     add_partition(&mut world, 1, &[1]);
-    let committed = [("SPU_OFFLINE", "spu 1"), ("VOLUME_STALLED", DISK_OF_1)];
+    let committed = [("SPU_OFFLINE", "spu 1"), ("VOLUME_FAILED", DISK_OF_1)];
     assert_eq!(shown(&world), [["SPU_OFFLINE", "PARTITION_NO_LEADER", "PARTITION_UNDER_REPLICATED"]]);
     assert_eq!(sent(&world, &committed), ["SPU_OFFLINE spu 1"]);
 
@@ -133,10 +139,100 @@ fn a_raised_level_is_no_finding_while_the_volume_has_room() {
 }
 
 #[test]
-fn a_node_that_is_not_heard_yet_does_not_count_as_full() {
+fn disks_that_are_used_as_the_page_on_sizing_says_are_no_finding() {
     let mut world = well();
-    world.status.spus[1].volumes.clear();
+    for spu in &mut world.status.spus {
+        (spu.volumes[0].used_bytes, spu.volumes[0].free_bytes) = (70 * GIB, 30 * GIB);
+    }
     assert_eq!(world.findings(), []);
+}
+
+#[test]
+fn a_hung_disk_stays_the_cause_when_its_node_counts_as_offline() {
+    let mut world = well();
+    world.info().volumes[0].state = VolumeState::Stalled.into();
+    go_offline(&mut world);
+    world.partition().in_sync = vec![2];
+    let committed = [("SPU_OFFLINE", "spu 1"), ("VOLUME_STALLED", DISK_OF_1)];
+    assert_eq!(shown(&world), [["VOLUME_STALLED", "SPU_OFFLINE", "PARTITION_UNDER_REPLICATED"]]);
+    assert_eq!(sent(&world, &committed), ["VOLUME_STALLED spu 1 /data"]);
+
+    // One disk of two does not take a node offline.
+    world.info().volumes.push(VolumeInfo { state: VolumeState::Writable.into(), ..Default::default() });
+    assert_eq!(sent(&world, &committed), ["SPU_OFFLINE spu 1", "VOLUME_STALLED spu 1 /data"]);
+}
+
+#[test]
+fn nobody_is_told_to_start_a_node_that_runs() {
+    for (reason, advice) in [
+        ("silent", "Start it"),
+        (crate::OFFLINE_UNHEARD, "Repair its network"),
+        (crate::OFFLINE_STALLED, "Look for"),
+    ] {
+        let mut world = well();
+        go_offline(&mut world);
+        world.info().since_index = 7;
+        let event = |index, reason: &str| ClusterEvent {
+            index,
+            kind: "spu_state".to_owned(),
+            reason: reason.to_owned(),
+            ..Default::default()
+        };
+        world.events = vec![event(3, crate::OFFLINE_STALLED), event(7, reason)];
+        assert!(world.findings()[0].way_out.starts_with(advice), "{:?}", world.findings());
+    }
+}
+
+#[test]
+fn a_lost_machine_is_one_incident_and_one_page() {
+    let mut world = well();
+    go_offline(&mut world);
+    world.status.controllers[1].reachable = false;
+    let committed = [("SPU_OFFLINE", "spu 1")];
+    let apart = ["CONTROLLER_DOWN controller 2", "SPU_OFFLINE spu 1"];
+    assert_eq!(sent(&world, &committed), apart);
+
+    world.info().address = "c2:7011".to_owned();
+    assert_eq!(shown(&world), [["SPU_OFFLINE", "CONTROLLER_DOWN"]]);
+    assert!(world.findings()[0].cause.contains("controller on c2 is down"));
+    assert_eq!(sent(&world, &committed), ["SPU_OFFLINE spu 1"]);
+
+    world.status.controllers[2].address = "c2:7002".to_owned();
+    assert_eq!(sent(&world, &committed), apart, "a third server on it answers");
+}
+
+#[test]
+fn a_cut_link_is_one_page_and_explains_only_the_copies_behind_it() {
+    let mut world = well();
+    world.status.spus[0].unreached_by = vec![2];
+    world.partition().in_sync = vec![1];
+    add_partition(&mut world, 2, &[2]);
+    assert_eq!(sent(&world, &[]), ["SPU_UNREACHABLE the cluster", "PARTITION_UNDER_REPLICATED spu 1 /data"]);
+    world.status.spus[1].unreached_by = vec![1];
+    assert_eq!(shown(&world), [["SPU_UNREACHABLE", "PARTITION_UNDER_REPLICATED"]]);
+    assert_eq!(sent(&world, &[]), ["SPU_UNREACHABLE the cluster"]);
+}
+
+#[test]
+fn a_forecast_pages_only_below_the_mark_and_its_page_lasts_while_the_disk_is_there() {
+    const HOUR_MS: u64 = 3_600_000;
+    let page = format!("RECLAIM_CANNOT_KEEP_UP {DISK_OF_1}");
+    for (free_bytes, full_in_ms, pages, is_over) in [
+        (14 * GIB, 4 * HOUR_MS, true, false),
+        (14 * GIB, 5 * HOUR_MS, false, false),
+        // The level has not followed the free space yet.
+        (28 * GIB, 60_000, false, true),
+    ] {
+        let mut world = well();
+        level(&mut world, DiskLevel::Reclaim, DiskCause::Bytes, free_bytes);
+        world.facts().forecast.get_or_insert_default().read_only_in_ms = Some(full_in_ms);
+        assert_eq!(sent(&world, &[]).contains(&page), pages, "{free_bytes}, {full_in_ms}");
+        assert_eq!(verdict(&world.findings()) == Verdict::Ok, is_over, "{free_bytes}, {full_in_ms}");
+        let volume = Subject::Volume(1, "/data".to_owned());
+        assert_eq!(judged(&world, &[]).is_over(Code::ReclaimCannotKeepUp, &volume), is_over);
+    }
+    let urgency = Code::ReclaimCannotKeepUp.alerting().map(|alerting| alerting.urgency);
+    assert_eq!(urgency, Some(crate::Urgency::Page));
 }
 
 #[test]

@@ -381,7 +381,8 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::TransactionOpen, |w| w.facts().open_transactions = vec![open_for(899_999)]),
         (Code::TransactionOld, |w| w.facts().open_transactions = vec![open_for(900_000)]),
         (Code::ReplicaDamaged, |w| damage(w, 0, lacking(40, 80))),
-        (Code::ClusterHeadroom, |w| w.facts().used_bytes = 51 * GIB),
+        (Code::SpuUnreachable, |w| w.status.spus[0].unreached_by = vec![2]),
+        (Code::SpuUnreachable, |w| w.status.spus[0].unreached_wait_ms = 1),
         (Code::ClocksDiffer, |w| w.status.spus[0].clock_ahead_ms = -300_001),
         (Code::ClocksDiffer, |w| {
             w.status.answered_by = 1;
@@ -449,7 +450,7 @@ fn assert_alarm_fits(code: Code, judgement: &Judgement) {
             Subject::Receiver(_) => &[Per::Receiver],
         };
         assert!(kinds.contains(&alerting.per), "{code:?} at {subject}");
-        assert_eq!(alarm.needs_person, !alerting.is_committed(), "{code:?}");
+        assert!(!alarm.has_paged_cause, "{code:?}");
     }
 }
 

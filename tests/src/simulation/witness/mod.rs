@@ -1,5 +1,6 @@
 //! Asks for health during the whole run, and lets the [`Witness`] compare it with the faults, the disks and the clients.
 
+mod causes;
 pub(super) mod trials;
 mod troubles;
 

@@ -44,7 +44,8 @@ pub(in crate::simulation) async fn judge(observer: &Observer) -> Result<(), Prob
         _ => Box::pin(stay_at_size_limit(observer)).await?,
     }
     observer.client.admin().delete_topic(TOPIC).await?;
-    settle(observer).await
+    settle(observer).await?;
+    Box::pin(super::causes::judge(observer)).await
 }
 
 /// Creates the topic with its only replica on this node.
