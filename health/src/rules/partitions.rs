@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{
-    DiskLevel, MemoryLevel, PartitionInfo, ReplicaAssignment, SpuInfo, SpuStatus, VolumeState,
+    DiskLevel, MemoryLevel, PartitionInfo, ReplicaAssignment, SpuInfo, SpuState, SpuStatus, VolumeState,
 };
 
 use super::Picture;
@@ -31,10 +31,7 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
                 let name = format!("{}/{}", topic.name, partition.index);
                 let member = Member { detail: format!("{name} {state}."), name, since_ms };
                 let fault = found.add(code, member, vec![("TOPIC", topic.name.clone())]);
-                // Such a partition waits for no other replica.
-                let is_unopened = code == Code::PartitionNoLeader
-                    && nodes.unopened_at_leader(&topic.topic_id, partition).is_some();
-                fault.way_out = is_unopened.then(|| super::copies::UNOPENED_WAY_OUT.to_owned());
+                fault.way_out = nodes.way_out(code, &topic.topic_id, partition).map(str::to_owned);
                 fault.places = places;
             };
             let is_down = partition.is_down(nodes.0.get(&partition.leader).map(|(info, _)| *info));
@@ -66,6 +63,18 @@ impl Nodes<'_> {
     fn place(&self, replica: &ReplicaAssignment) -> Subject {
         let node = self.0.get(&replica.spu_id);
         node.map_or(Subject::Node(replica.spu_id), |(info, _)| Subject::of_replica(info, &replica.volume_id))
+    }
+
+    /// The way out, if the partition waits for no node.
+    fn way_out(&self, fault: Code, topic_id: &[u8], partition: &PartitionInfo) -> Option<&'static str> {
+        let is_online = |replica: &ReplicaAssignment| {
+            self.0.get(&replica.spu_id).is_some_and(|(info, _)| info.state() == SpuState::Online)
+        };
+        if fault == Code::PartitionNoLeader {
+            return self.unopened_at_leader(topic_id, partition).map(|_| super::copies::UNOPENED_WAY_OUT);
+        }
+        (fault == Code::PartitionBelowMinInSync && partition.replicas.iter().all(is_online))
+            .then_some("All its nodes run. Look for a slow link or disk among them. To see the replicas:")
     }
 
     /// The error, if the leader can't open its replica.

@@ -47,7 +47,15 @@ pub(super) fn look(
     }
     match known.state() {
         VolumeState::Failed => return add(Code::VolumeFailed, failure(path, &known.reason), None),
-        VolumeState::Stalled => add(Code::VolumeStalled, format!("{path} finishes no read or write."), None),
+        VolumeState::Stalled => {
+            // The controllers can't tell whether an offline node still waits for its disk.
+            let way_out = "Look for stuck IO on that device (dmesg, iostat). If the node still runs, it goes on when the disk answers.";
+            add(
+                Code::VolumeStalled,
+                format!("{path} finishes no read or write."),
+                (!live).then(|| way_out.to_owned()),
+            );
+        }
         VolumeState::Writable | VolumeState::WriteOffline | VolumeState::Unspecified => {}
     }
     // The last report of a dead node says nothing about its present state.

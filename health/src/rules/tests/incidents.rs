@@ -184,6 +184,21 @@ fn nobody_is_told_to_start_a_node_that_runs() {
 }
 
 #[test]
+fn nobody_is_told_to_bring_back_replicas_whose_nodes_run() {
+    let mut world = well();
+    require_both_copies(&mut world);
+    world.partition().in_sync = vec![2];
+    world.partition().leader = 2;
+    let way_out = |world: &World| {
+        let lack = world.findings().into_iter().find(|finding| finding.code == "PARTITION_BELOW_MIN_IN_SYNC");
+        lack.expect("a copy is missing").way_out
+    };
+    assert!(way_out(&world).starts_with("All its nodes run."));
+    go_offline(&mut world);
+    assert!(way_out(&world).starts_with("Bring back"));
+}
+
+#[test]
 fn a_lost_machine_is_one_incident_and_one_page() {
     let mut world = well();
     go_offline(&mut world);
