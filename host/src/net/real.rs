@@ -83,7 +83,11 @@ async fn dial(address: SocketAddr) -> io::Result<(TcpStream, SocketAddr)> {
 
 #[expect(clippy::disallowed_methods, reason = "this is the one listener")]
 async fn listen(address: &str) -> io::Result<TcpListener> {
-    TcpListener::bind(address).await
+    let listener = TcpListener::bind(address).await?;
+    // By default only 128 connections may wait to be accepted. The kernel drops further ones, and their clients try again
+    // after a second. It lowers this number to `net.core.somaxconn`.
+    socket2::SockRef::from(&listener).listen(i32::MAX)?;
+    Ok(listener)
 }
 
 struct RealListener {
@@ -156,6 +160,18 @@ mod tests {
         let mut times: Vec<_> = (0..count).map(|_| timed()).collect::<FuturesUnordered<_>>().collect().await;
         times.sort_unstable();
         times
+    }
+
+    #[tokio::test]
+    async fn hundreds_of_clients_can_connect_before_the_first_one_is_accepted() {
+        let listener = listen("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("bound");
+        let mut connected = Vec::new();
+        while connected.len() < 400 {
+            let next = Clock::real().timeout(Duration::from_secs(10), dial(address)).await;
+            let next = next.unwrap_or_else(|_| panic!("only {} clients may wait", connected.len()));
+            connected.push(next.expect("the port is open"));
+        }
     }
 
     #[tokio::test]
