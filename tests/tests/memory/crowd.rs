@@ -15,6 +15,7 @@ use plimsoll_proto::{methods, v1};
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::runtime::{Builder, EnterGuard, Runtime};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{MIB, ONLINE_LIMIT, Pair, number};
@@ -30,6 +31,28 @@ struct Kind {
     name: &'static str,
     rounds: Arc<AtomicU64>,
     _tasks: Vec<Task>,
+}
+
+/// The threads of the crowd. On the test's own threads, the small topic's client would wait while others build batches of 23 MiB.
+struct CrowdThreads(Option<Runtime>);
+
+impl CrowdThreads {
+    fn start() -> Result<Self> {
+        Ok(Self(Some(Builder::new_multi_thread().worker_threads(2).enable_all().build()?)))
+    }
+
+    fn enter(&self) -> Option<EnterGuard<'_>> {
+        self.0.as_ref().map(Runtime::enter)
+    }
+}
+
+impl Drop for CrowdThreads {
+    /// A plain drop would block inside the test's runtime.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 /// Starts clients that repeat `round`. A round may fail, because the node closes connections.
@@ -303,7 +326,11 @@ pub(super) async fn prove(host: &Host, threads: u32) -> Result<String> {
     let idle_mib = pair.status_bytes("RssAnon:")? / MIB;
     let producer = pair.client.producer("small").build().await?;
     let mut consumer = pair.client.consumer("small").start(StartAt::Earliest).build().await?;
-    let kinds = gather(host, &mut pair, &kafka).await?;
+    let crowd = CrowdThreads::start()?;
+    let kinds = {
+        let _theirs = crowd.enter();
+        gather(host, &mut pair, &kafka).await?
+    };
     let rounds = |kind: &Kind| kind.rounds.load(Ordering::Relaxed);
     let is_done = || {
         kinds.iter().all(|kind| rounds(kind) >= if kind.name == "short_lived" { SHORT_LIVED_MIN } else { 3 })
