@@ -10,10 +10,13 @@
 //! - [`Share`] divides an answer among partitions.
 //! - [`TrimRequest`] asks a leader for room on a follower's volume.
 //! - [`CleaningReports`] tell which tombstones may be dropped.
+//! - [`BatchFacts`] decide whether a batch is appended, waits or is refused.
+//! - [`WaitingBatches`] keeps the order of the batches that wait.
 //! - [`WaitingAcks`] holds appends that wait for the high watermark.
 //! - [`Verified`] lets no batch open a transaction behind its marker.
 //! - [`Lease`] stops a leader that is cut off.
 
+mod admission;
 mod completeness;
 mod follower;
 mod leader;
@@ -27,6 +30,7 @@ mod tombstones;
 mod trim;
 mod verified;
 mod waiting;
+mod waiting_batches;
 
 #[cfg(test)]
 mod arrival_tests;
@@ -38,7 +42,10 @@ mod handover_tests;
 mod leader_tests;
 #[cfg(test)]
 mod model_tests;
+#[cfg(test)]
+mod waiting_batches_tests;
 
+pub use admission::{Admission, BatchFacts, RefusalCause, WAITING_ACKS_MAX};
 pub use completeness::{Completeness, LeaderHistory, MayLead};
 pub use follower::{Follower, FollowerStep, LeaderAnswer, LogTip, OwnLog, StopReason};
 pub use leader::{Leader, PlannedMove, Readiness};
@@ -54,3 +61,4 @@ pub use tombstones::{
 pub use trim::TrimRequest;
 pub use verified::{Passage, Verified, Writer};
 pub use waiting::WaitingAcks;
+pub use waiting_batches::{Place, WaitReason, WaitingBatches, WaitingLoad};

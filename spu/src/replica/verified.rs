@@ -1,4 +1,4 @@
-//! The transactions that leaders have verified with their coordinators, and the batches that wait for that.
+//! The transactions that leaders have verified with their coordinators.
 //!
 //! A batch that opens a transaction behind its marker would leave it open for ever. So a leader asks first, and sees every
 //! marker that comes meanwhile:
@@ -35,74 +35,61 @@ impl Writer {
 
 /// The way of a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Passage<T> {
+pub enum Passage {
     /// Append it now.
-    Free(T),
-    /// It waits for an answer.
+    Free,
+    /// It waits for the answer to an earlier question.
     Held,
     /// It waits, and the caller must ask the coordinator.
     Ask,
     /// A higher epoch of its producer was verified.
-    Fenced(T),
+    Fenced,
 }
 
 #[derive(Debug)]
-enum Stage<T> {
+enum Stage {
     Asking {
         /// Number of the latest transaction whose marker has come since the question.
         ended: Option<u32>,
-        held: Vec<T>,
     },
     Verified {
         number: u32,
     },
 }
 
-/// See the module. `T` is a batch.
-#[derive(Debug)]
-pub struct Verified<T>(BTreeMap<(PartitionId, ProducerId), (Writer, Stage<T>)>);
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Verified(BTreeMap<(PartitionId, ProducerId), (Writer, Stage)>);
 
-impl<T> Default for Verified<T> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<T> Verified<T> {
-    /// Takes a batch of a transaction. `is_known` is true if the log has that transaction open, or has the batch already.
-    pub fn on_batch(&mut self, writer: Writer, is_known: bool, batch: T) -> Passage<T> {
-        match self.0.get_mut(&writer.key()) {
-            // No batch overtakes an earlier one of its producer.
-            Some((_, Stage::Asking { held, .. })) => {
-                held.push(batch);
-                Passage::Held
-            }
-            _ if is_known => Passage::Free(batch),
-            Some((verified, _)) if *verified == writer => Passage::Free(batch),
-            Some((verified, _)) if verified.epoch > writer.epoch => Passage::Fenced(batch),
+impl Verified {
+    /// Judges a batch of a transaction. `is_known` is true if the log has that transaction open, or has the batch already.
+    pub fn on_batch(&mut self, writer: Writer, is_known: bool) -> Passage {
+        match self.0.get(&writer.key()) {
+            Some((_, Stage::Asking { .. })) => Passage::Held,
+            _ if is_known => Passage::Free,
+            Some((verified, _)) if *verified == writer => Passage::Free,
+            Some((verified, _)) if verified.epoch > writer.epoch => Passage::Fenced,
             Some(_) | None => {
-                self.0.insert(writer.key(), (writer, Stage::Asking { ended: None, held: vec![batch] }));
+                self.0.insert(writer.key(), (writer, Stage::Asking { ended: None }));
                 Passage::Ask
             }
         }
     }
 
     /// Takes the answer to [`Passage::Ask`]: the number of the transaction, or `None` for a refusal. Returns whether it is
-    /// verified, and the batches that have waited, in their order. Each must pass [`Self::on_batch`] again before it is appended.
-    pub fn on_answer(&mut self, writer: Writer, number: Option<u32>) -> (bool, Vec<T>) {
-        let Some((_, Stage::Asking { ended, held })) = self.0.remove(&writer.key()) else {
-            return (false, Vec::new());
-        };
+    /// verified. Each batch that has waited must pass [`Self::on_batch`] again before it is appended.
+    pub fn on_answer(&mut self, writer: Writer, number: Option<u32>) -> bool {
+        let Some((_, Stage::Asking { ended })) = self.0.remove(&writer.key()) else { return false };
         let number = number.filter(|number| ended.is_none_or(|ended| Marker::is_after(*number, ended)));
         self.0.extend(number.map(|number| (writer.key(), (writer, Stage::Verified { number }))));
-        (number.is_some(), held)
+        number.is_some()
     }
 
     /// Takes a marker, whether or not it will be written. Returns false if a later transaction of its producer was verified.
     pub fn on_marker(&mut self, partition: PartitionId, marker: &Marker) -> bool {
         let key = (partition, marker.producer);
         match self.0.get_mut(&key) {
-            Some((_, Stage::Asking { ended, .. })) => {
+            Some((_, Stage::Asking { ended })) => {
                 let later = ended.filter(|ended| Marker::is_after(*ended, marker.number));
                 *ended = later.or(Some(marker.number));
             }
@@ -121,15 +108,6 @@ impl<T> Verified<T> {
     pub fn retain_led(&mut self, leads: impl Fn(&Writer) -> bool) {
         self.0.retain(|_, (writer, stage)| matches!(stage, Stage::Asking { .. }) || leads(writer));
     }
-
-    /// Forgets everything, and returns the batches that wait.
-    pub fn take_held(&mut self) -> Vec<T> {
-        let held = |(_, stage)| match stage {
-            Stage::Asking { held, .. } => held,
-            Stage::Verified { .. } => Vec::new(),
-        };
-        std::mem::take(&mut self.0).into_values().flat_map(held).collect()
-    }
 }
 
 #[cfg(test)]
@@ -146,7 +124,7 @@ mod tests {
         epoch: ProducerEpoch(2),
     };
 
-    fn on_marker(verified: &mut Verified<u8>, epoch: i16, number: u32) -> bool {
+    fn on_marker(verified: &mut Verified, epoch: i16, number: u32) -> bool {
         let marker = Marker {
             producer: WRITER.producer,
             epoch: ProducerEpoch(epoch),
@@ -162,12 +140,12 @@ mod tests {
             [(&[][..], true), (&[4], true), (&[5], false), (&[5, 4], false), (&[6], false)]
         {
             let mut verified = Verified::default();
-            assert_eq!(verified.on_batch(WRITER, false, 1), Passage::Ask);
-            assert_eq!(verified.on_batch(WRITER, true, 2), Passage::Held);
+            assert_eq!(verified.on_batch(WRITER, false), Passage::Ask);
+            assert_eq!(verified.on_batch(WRITER, true), Passage::Held);
             assert!(markers.iter().all(|number| on_marker(&mut verified, 2, *number)));
-            assert_eq!(verified.on_answer(WRITER, Some(5)), (holds, vec![1, 2]), "{markers:?}");
-            let expected = if holds { Passage::Free(1) } else { Passage::Ask };
-            assert_eq!(verified.on_batch(WRITER, false, 1), expected, "{markers:?}");
+            assert_eq!(verified.on_answer(WRITER, Some(5)), holds, "{markers:?}");
+            let expected = if holds { Passage::Free } else { Passage::Ask };
+            assert_eq!(verified.on_batch(WRITER, false), expected, "{markers:?}");
         }
     }
 
@@ -175,24 +153,21 @@ mod tests {
     fn an_answer_holds_for_one_transaction_one_epoch_and_one_leadership() {
         let with_answer = || {
             let mut verified = Verified::default();
-            verified.on_batch(WRITER, false, 1);
+            verified.on_batch(WRITER, false);
             verified.on_answer(WRITER, Some(5));
             verified
         };
         for (writer, expected) in [
             (Writer { leader_epoch: LeaderEpoch(3), ..WRITER }, Passage::Ask),
             (Writer { epoch: ProducerEpoch(3), ..WRITER }, Passage::Ask),
-            (Writer { epoch: ProducerEpoch(1), ..WRITER }, Passage::Fenced(1)),
+            (Writer { epoch: ProducerEpoch(1), ..WRITER }, Passage::Fenced),
         ] {
-            assert_eq!(with_answer().on_batch(writer, false, 1), expected);
+            assert_eq!(with_answer().on_batch(writer, false), expected);
         }
         for (epoch, number, ends) in [(2, 4, false), (2, 5, true), (3, 0, true)] {
             let mut verified = with_answer();
             assert_eq!(on_marker(&mut verified, epoch, number), ends);
-            assert_eq!(
-                verified.on_batch(WRITER, false, 1),
-                if ends { Passage::Ask } else { Passage::Free(1) }
-            );
+            assert_eq!(verified.on_batch(WRITER, false), if ends { Passage::Ask } else { Passage::Free });
         }
     }
 }

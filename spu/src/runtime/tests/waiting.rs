@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use plimsoll_proto::v1::{self, Acks, Outcome, Reason};
 
+use crate::replica::WAITING_ACKS_MAX;
 use crate::runtime::testing::{
     CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, produce, produce_when_led,
 };
-use crate::runtime::worker::records::appends::WAITING_ACKS_MAX;
 use crate::runtime::{POSITIONS_MAX, ProduceJob, ProduceResult};
 
 #[tokio::test(flavor = "local", start_paused = true)]

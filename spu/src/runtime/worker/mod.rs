@@ -12,7 +12,7 @@
 //!   accounts     RoomAccounts                    sizes, floods, unread records, holds, spilling
 //!   backup       CopiedLogs, Refills             logs with a copy in the back-up, and their downloads
 //!   shortened    ShortenedLogs                   logs that came back shorter
-//!   records      Appends, Acknowledger           held batches, the pace, fresh batches; deadlines of acknowledgements
+//!   records      Appends, Acknowledger           waiting batches, the pace, fresh ones; deadlines of acknowledgements
 //!                Reads, Offsets, Uploads         waiting fetches; held commits; the summary of the uploads
 //!   repair       Repairs, Scrubbing              damaged replicas; the findings of the scrub
 //!   replication  Leaders, Followers, Handovers   proposals; positions; announced moves

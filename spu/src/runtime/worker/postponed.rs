@@ -3,7 +3,7 @@
 use plimsoll_proto::batch::Marker;
 
 use super::logs::LocalLogs;
-use super::records::appends::{is_handing_over, is_with_job};
+use super::records::appends::is_with_job;
 use crate::runtime::messages::work::{MarkerWork, ScrubRequest, Work};
 use crate::runtime::refusal;
 
@@ -59,7 +59,7 @@ fn must_wait(logs: &mut LocalLogs, work: &Work) -> bool {
         Work::Marker(MarkerWork { partition, .. }) => {
             let (now, wall_ms) = (logs.now(), logs.context.cluster_ms());
             is_with_job(logs, partition)
-                || is_handing_over(logs, partition)
+                || logs.leader(partition).is_some_and(|leader| leader.holds_batches(now))
                 || (logs.leader(partition).is_some()
                     && logs.volume.prepare_soon(partition, Marker::BYTES, now, wall_ms))
         }

@@ -1,122 +1,92 @@
-//! Decides if a batch waits or is refused because of its own log or topic. The volume then judges its free space.
-
-use std::time::Duration;
+//! Gathers the facts for the [admission](BatchFacts::admission) of a batch, and puts its refusal into words.
 
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
-use plimsoll_proto::v1::{self, Acks, ErrorDetail, ReplicaRoom};
+use plimsoll_proto::v1::{self, ErrorDetail};
 
+use super::appends::is_with_job;
 use super::uploads::waits_for_upload;
-use crate::replica::{Leader, ProduceRefusal};
+use crate::replica::{BatchFacts, Leader, ProduceRefusal, RefusalCause};
 use crate::runtime::messages::work::QueuedProduce;
 use crate::runtime::refusal;
+use crate::runtime::request::ProduceJob;
+use crate::runtime::shared::Shared;
 use crate::runtime::worker::accounts::RoomAccounts;
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::remote::name_failure;
-use crate::runtime::worker::logs::replica::Role;
 
-/// A follower that refuses a topic holds one batch at most this long, so that its client does not take the node for dead.
-const DELAY_MAX: Duration = Duration::from_secs(1);
-
-#[derive(Debug, PartialEq)]
-pub(super) enum Admission {
-    /// Try to append. That may still fail for a reason that concerns the leadership or the whole volume.
-    Go,
-    /// Ask again in the next turn.
-    Wait,
-    Refuse(Box<ErrorDetail>),
-}
-
-impl From<ErrorDetail> for Admission {
-    fn from(detail: ErrorDetail) -> Self {
-        Self::Refuse(Box::new(detail))
-    }
-}
-
-pub(super) fn judge(logs: &LocalLogs, accounts: &RoomAccounts, queued: &QueuedProduce) -> Admission {
+pub(super) fn facts<'a>(
+    logs: &'a LocalLogs,
+    accounts: &'a RoomAccounts,
+    queued: &'a QueuedProduce,
+) -> BatchFacts<'a> {
     let job = &queued.job;
-    let Some(Role::Leads(leader)) = logs.replicas.get(&job.partition).map(|replica| &replica.role) else {
-        return Admission::Go;
-    };
-    if queued.refused.is_some()
-        || leader.term().epoch != job.leader_epoch
-        || logs.volume.level().level >= DiskLevel::ReadOnly
-        || leader.admit(job.acks, logs.context.lease_runs()).is_err()
-    {
-        return Admission::Go;
-    }
-    if let Some(refusal) = accounts.kept.refusal_of(&logs.context, &job.partition) {
-        return refusal.into();
-    }
-    match judge_topic(logs, accounts, leader, queued) {
-        Admission::Go if waits_for_upload(logs, &accounts.spill, &job.partition) => Admission::Wait,
-        Admission::Go => judge_uncommitted(logs, accounts, leader, queued),
-        other => other,
+    let partition = &job.partition;
+    let now = logs.now();
+    let leader = logs.leader(partition);
+    let can_commit = leader.is_some_and(Leader::acknowledges);
+    BatchFacts {
+        acks: job.acks,
+        leader_epoch: job.leader_epoch,
+        refused_before: queued.refused.as_deref(),
+        now,
+        asked_at: queued.asked_at,
+        deadline: queued.deadline,
+        leader,
+        lease_runs: logs.context.lease_runs(),
+        is_with_job: is_with_job(logs, partition),
+        is_read_only: logs.volume.level().level >= DiskLevel::ReadOnly,
+        topic_full: accounts.kept.refusal_of(&logs.context, partition),
+        topic_refused: accounts.refusal_of(logs, partition, job.batch.size()),
+        is_refusal_new: accounts.refusals.is_new(partition.topic_id, now),
+        waits_for_upload: waits_for_upload(logs, &accounts.spill, partition),
+        uncommitted_bytes: accounts.usage.uncommitted_bytes(partition),
+        admits_uncommitted: accounts.usage.admits_uncommitted(logs, partition, can_commit),
+        waiting_acks: logs.replicas.get(partition).map_or(0, |replica| replica.waiting_acks.len()),
     }
 }
 
-/// Holds back a topic that this volume refuses, or that of a follower.
-fn judge_topic(
+/// The error that the producer gets.
+pub(super) fn in_words(
     logs: &LocalLogs,
     accounts: &RoomAccounts,
-    leader: &Leader,
-    queued: &QueuedProduce,
-) -> Admission {
-    let partition = &queued.job.partition;
-    let bytes = queued.job.batch.size();
-    if let Some(reason) = accounts.refusal_of(logs, partition, bytes) {
-        // With a successor, the controllers move the leadership off this volume in a moment.
-        let moves_away = leader.has_successor() && accounts.refusals.is_new(partition.topic_id, logs.now());
-        if moves_away && logs.now() < queued.deadline {
-            return Admission::Wait;
+    job: &ProduceJob,
+    cause: RefusalCause,
+) -> ErrorDetail {
+    let partition = &job.partition;
+    let hint = || Shared::hint(&logs.context.image(), partition);
+    match cause {
+        RefusalCause::Given(detail) => *detail,
+        RefusalCause::NotLeader => refusal::not_leader(partition, hint(), logs.context.spu()),
+        RefusalCause::StaleEpoch(current) => refusal::stale_epoch(job.leader_epoch.0, current.0, hint()),
+        RefusalCause::Leader(why) => of_leader(logs, accounts, partition, why),
+        RefusalCause::TopicRefused(figures) => {
+            let cause = logs.volume.level().disk_cause();
+            let disk = logs.context.place.detail(&logs.volume.facts(), cause, job.batch.size());
+            refused_topic(logs, accounts, partition, disk, &figures)
         }
-        let disk = logs.context.place.detail(&logs.volume.facts(), logs.volume.level().disk_cause(), bytes);
-        return refused_topic(logs, accounts, partition, disk, reason).into();
-    }
-    match leader.member_with(ReplicaRoom::Stopped) {
-        // This follower is about to leave the in-sync set.
-        Some(_) if logs.now() < queued.asked_at + DELAY_MAX => Admission::Wait,
-        Some(follower) => on_follower(logs, accounts, partition, follower).into(),
-        None => Admission::Go,
-    }
-}
-
-fn judge_uncommitted(
-    logs: &LocalLogs,
-    accounts: &RoomAccounts,
-    leader: &Leader,
-    queued: &QueuedProduce,
-) -> Admission {
-    let partition = &queued.job.partition;
-    let uncommitted_bytes = accounts.usage.uncommitted_bytes(partition);
-    let is_follower_short = uncommitted_bytes > 0 && leader.member_with(ReplicaRoom::Short).is_some();
-    if leader.term().peers.is_empty()
-        || (!is_follower_short && accounts.usage.admits_uncommitted(logs, partition, leader.acknowledges()))
-    {
-        return Admission::Go;
-    }
-    match leader.admit(Acks::All, true) {
-        Ok(()) if logs.now() < queued.deadline => Admission::Wait,
-        Ok(()) => refusal::followers_behind().into(),
-        Err(why) => {
-            let mut detail = of_leader(logs, accounts, leader, partition, why);
+        RefusalCause::TopicRefusedBy(follower) => on_follower(logs, accounts, partition, follower),
+        RefusalCause::FollowersBehind => refusal::followers_behind(),
+        RefusalCause::Uncommitted { bytes, why } => {
+            let mut detail = of_leader(logs, accounts, partition, why);
             detail.message += &format!(
-                "; {uncommitted_bytes} bytes of the partition are not committed, and it takes no more until they are"
+                "; {bytes} bytes of the partition are not committed, and it takes no more until they are"
             );
-            detail.into()
+            detail
         }
+        RefusalCause::TooManyWaitingAcks => refusal::busy("batches wait for the in-sync replicas"),
     }
 }
 
 /// Converts the refusal of a leader. If the volume of a follower refuses this topic, that is the cause.
-pub(super) fn of_leader(
+fn of_leader(
     logs: &LocalLogs,
     accounts: &RoomAccounts,
-    leader: &Leader,
     partition: &PartitionId,
     why: ProduceRefusal,
 ) -> ErrorDetail {
-    match leader.stopped_follower().filter(|_| why != ProduceRefusal::LeaseRanOut) {
+    let stopped = logs.leader(partition).and_then(Leader::stopped_follower);
+    match stopped.filter(|_| why != ProduceRefusal::LeaseRanOut) {
         Some(follower) => on_follower(logs, accounts, partition, follower),
         None => name_failure(logs, refusal::produce_refusal(why)),
     }

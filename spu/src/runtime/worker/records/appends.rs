@@ -1,88 +1,52 @@
-//! Appends the batches of producers. The worker checks the leadership, the in-sync set and the free space, in
-//! this order. Then it appends and acknowledges.
+//! Appends the batches of producers. [`WaitingBatches`] keeps their order, and [`Admission`] decides about each:
+//!
+//! ```text
+//!   batch --> earlier batches --> admission --> coordinator --> volume --> acknowledgement
+//!     ^             |                 |              |             |
+//!     +-------------+-----------------+--------------+-------------+  each step can make it wait, or refuse it
+//! ```
 
-use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, produce_response};
-use plimsoll_storage::log::Copied;
-use plimsoll_storage::log::{AppendError, Appended};
+use plimsoll_storage::log::{AppendError, Appended, Copied};
 use plimsoll_storage::space::Refusal;
 
 use super::acks::{Acknowledger, acknowledge};
-use super::admission::{Admission, of_leader};
+use super::admission;
 use super::fresh::FreshBatches;
 use super::pace::Pace;
-use super::transactions::{Answer, Verifier};
-use super::waits::LogWaits;
+use super::transactions::{Answer, Verifier, writer_of};
+use crate::replica::{Admission, Leader, Place, WAITING_ACKS_MAX, WaitReason, WaitingBatches};
 use crate::runtime::messages::work::QueuedProduce;
 use crate::runtime::meter::Stopwatch;
 use crate::runtime::refusal;
 use crate::runtime::request::ProduceJob;
 use crate::runtime::shared::Shared;
+use crate::runtime::shared::waiting_room::Seat;
 use crate::runtime::worker::accounts::RoomAccounts;
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::doubts;
 use crate::runtime::worker::logs::replica::{AckToken, Role};
 
-/// Largest number of appends in one partition that wait for followers.
-pub(crate) const WAITING_ACKS_MAX: usize = 65_536;
 /// Longest pause of held batches while too many bytes wait for the disk. Each step of write-back ends it sooner.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(50);
-/// Largest number of batches held back; see also `HELD_BYTES_MAX`. Beyond these limits, the worker does not
-/// read the queue of batches.
+/// Limits of the batches that wait for jobs or for the volume. Beyond them, the worker leaves new batches in its inbox.
 const HELD_MAX: usize = 1024;
 const HELD_BYTES_MAX: usize = 32 << 20;
+/// Largest number of batches that wait for coordinators. The budgets of the sessions limit their bytes.
+const UNVERIFIED_MAX: usize = 16_384;
 
-/// Batches that wait until there is room for them, in the order of their appends.
-#[derive(Default)]
-struct Held {
-    queue: VecDeque<QueuedProduce>,
-    /// Batches of logs that a job has or creates, or whose leader is about to move. They are older than those of
-    /// their log in `queue`, and delay no other log.
-    for_jobs: BTreeMap<PartitionId, VecDeque<QueuedProduce>>,
-    bytes: usize,
-    /// Time of the next try to append the first one.
-    look_again_at: Duration,
-}
-
-impl Held {
-    /// Number and bytes of the batches.
-    fn size(&self) -> (usize, usize) {
-        (self.queue.len() + self.for_jobs.values().map(VecDeque::len).sum::<usize>(), self.bytes)
-    }
-
-    fn until_job_ends(&mut self, queued: QueuedProduce) {
-        self.bytes += queued.job.batch.bytes().len();
-        self.for_jobs.entry(queued.job.partition).or_default().push_back(queued);
-    }
-
-    /// Puts each of these batches before the held ones of its log.
-    fn put_first(&mut self, batches: Vec<QueuedProduce>) {
-        for queued in batches.into_iter().rev() {
-            self.bytes += queued.job.batch.bytes().len();
-            self.for_jobs.entry(queued.job.partition).or_default().push_front(queued);
-        }
-    }
-
-    /// Time of the next try, if a batch waits.
-    fn due(&self) -> Option<Duration> {
-        (!self.queue.is_empty()).then_some(self.look_again_at)
-    }
-
-    fn take_all(&mut self) -> VecDeque<QueuedProduce> {
-        let Self { queue, for_jobs, .. } = std::mem::take(self);
-        for_jobs.into_values().flatten().chain(queue).collect()
-    }
+struct HeldBatch {
+    queued: QueuedProduce,
+    /// Only a batch that waits for its own log has one. So it counts towards no limit that other logs need.
+    _seat: Option<Seat>,
 }
 
 /// A batch that was not appended.
 enum NotAppended {
-    /// Space is being freed. Holds the pause before the next try.
-    Later(Duration),
-    /// A job prepares the log.
-    Prepared,
+    Waits(WaitReason),
     Refused(Box<ErrorDetail>),
 }
 
@@ -95,30 +59,32 @@ impl From<ErrorDetail> for NotAppended {
 /// The batches of producers on their way into the logs of one volume.
 #[derive(Default)]
 pub(crate) struct Appends {
-    held: Held,
-    /// Its batches are older than those of their log in `held`.
-    waits: LogWaits,
+    waiting: WaitingBatches<HeldBatch>,
+    /// Time of the next try to append the batches that wait for the volume.
+    look_again_at: Duration,
     verifier: Verifier,
     pace: Pace,
     fresh: FreshBatches,
 }
 
 impl Appends {
-    /// False while further batches must stay in the queue of the worker.
+    /// False while further batches must stay in the inbox of the worker.
     pub(crate) fn takes_more(&self, logs: &LocalLogs, now: Duration) -> bool {
-        let (count, bytes) = self.held.size();
-        count < HELD_MAX && bytes < HELD_BYTES_MAX && self.may_append(logs, now)
+        let for_jobs = self.waiting.load(WaitReason::Job);
+        let for_volume = self.waiting.load(WaitReason::Volume);
+        for_jobs.batches + for_volume.batches < HELD_MAX
+            && for_jobs.bytes + for_volume.bytes < HELD_BYTES_MAX
+            && self.may_append(logs, now)
     }
 
     /// Time at which held or queued batches may go on.
     pub(crate) fn next_deadline(&self, logs: &LocalLogs, now: Duration) -> Option<Duration> {
         let paced = self.next_append_at(logs).filter(|at| *at > now);
-        self.held.due().into_iter().chain(paced).min()
+        self.waits_for_volume().then_some(self.look_again_at).into_iter().chain(paced).min()
     }
 
-    pub(crate) fn take_held(&mut self) -> VecDeque<QueuedProduce> {
-        let older = self.verifier.take_held().into_iter().chain(self.waits.take(|_| true));
-        older.chain(self.held.take_all()).collect()
+    pub(crate) fn take_held(&mut self) -> Vec<QueuedProduce> {
+        self.waiting.take_all().into_iter().map(|held| held.queued).collect()
     }
 
     /// The latest small batches, for followers.
@@ -130,11 +96,15 @@ impl Appends {
         &mut self.verifier
     }
 
-    /// Puts the batches that have waited for a coordinator before the later ones of their log.
+    /// Wakes the batches that have waited for a coordinator.
     pub(crate) fn on_verified(&mut self, logs: &LocalLogs, answer: Answer) {
-        let partition = answer.0.partition;
-        self.held.put_first(self.waits.take(|first| first.job.partition == partition));
-        self.held.put_first(self.verifier.on_answer(logs, answer));
+        let writer = answer.0;
+        let refusal = self.verifier.on_answer(logs, answer).map(Box::new);
+        self.waiting.wake_producer(writer.partition, writer.producer, |HeldBatch { queued, .. }| {
+            if writer_of(&queued.job) == Some(writer) && queued.refused.is_none() {
+                queued.refused.clone_from(&refusal);
+            }
+        });
     }
 
     pub(crate) fn on_produce(
@@ -149,46 +119,41 @@ impl Appends {
             let now = logs.now();
             accounts.usage.account_mut().note_client(*partition, client, batch.size(), now);
         }
-        // Held batches go first: batches are appended in the order of the queue.
-        let waits = if self.held.queue.is_empty() {
-            self.try_produce(logs, accounts, acks, queued)
-        } else {
-            Some(queued)
-        };
-        if let Some(queued) = waits {
-            self.held.bytes += queued.job.batch.bytes().len();
-            self.held.queue.push_back(queued);
-        }
+        let producer = writer_of(&queued.job).map(|writer| writer.producer);
+        let place = self.waiting.arrive(*partition, producer, batch.bytes().len());
+        self.produce(logs, accounts, acks, place, queued);
     }
 
-    /// Appends held batches in order, until one has to wait longer.
+    /// Goes on with the batches whose wait has ended, until the volume takes no more.
     pub(crate) fn release_held(
         &mut self,
         logs: &mut LocalLogs,
         accounts: &mut RoomAccounts,
         acks: &mut Acknowledger,
     ) {
-        self.held.put_first(self.waits.take_due(logs, accounts));
-        for (partition, batches) in std::mem::take(&mut self.held.for_jobs) {
-            if is_with_job(logs, &partition) || is_handing_over(logs, &partition) {
-                self.held.for_jobs.insert(partition, batches);
-            } else {
-                batches.into_iter().rev().for_each(|queued| self.held.queue.push_front(queued));
+        self.waiting.wake_logs(|reason, first| {
+            match admission::facts(logs, accounts, &first.queued).admission() {
+                // A job is short, so it does not end a wait for the log.
+                Admission::Wait(now_for) => reason == WaitReason::Job && now_for != reason,
+                Admission::Append | Admission::Refuse(_) => true,
             }
-        }
-        while let Some(queued) = self.held.queue.pop_front() {
+        });
+        while self.waits_for_volume() {
             let now = logs.now();
             if !self.may_append(logs, now) {
-                self.held.look_again_at = self.next_append_at(logs).unwrap_or(now + BACKLOG_PAUSE);
-                return self.held.queue.push_front(queued);
-            }
-            let bytes = queued.job.batch.bytes().len();
-            if let Some(queued) = self.try_produce(logs, accounts, acks, queued) {
-                self.held.queue.push_front(queued);
+                self.look_again_at = self.next_append_at(logs).unwrap_or(now + BACKLOG_PAUSE);
                 return;
             }
-            self.held.bytes -= bytes;
+            let Some((place, HeldBatch { queued, _seat: seat })) = self.waiting.pop() else { return };
+            drop(seat);
+            if self.produce(logs, accounts, acks, place, queued) == Some(WaitReason::Volume) {
+                return;
+            }
         }
+    }
+
+    fn waits_for_volume(&self) -> bool {
+        self.waiting.load(WaitReason::Volume).batches > 0
     }
 
     /// Time from which the pace allows the next append. `None` until the disk has taken more.
@@ -201,50 +166,25 @@ impl Appends {
         self.next_append_at(logs).is_some_and(|at| at <= now)
     }
 
-    /// Appends or refuses the batch, or holds it for its own log. Gives it back if it has to wait for room.
-    fn try_produce(
+    /// Appends the batch, refuses it, or holds it. Returns the reason if it had to wait.
+    fn produce(
         &mut self,
         logs: &mut LocalLogs,
         accounts: &mut RoomAccounts,
         acks: &mut Acknowledger,
+        place: Place,
         mut queued: QueuedProduce,
-    ) -> Option<QueuedProduce> {
-        let partition = queued.job.partition;
-        if is_with_job(logs, &partition)
-            || self.held.for_jobs.contains_key(&partition)
-            || (queued.refused.is_none() && is_handing_over(logs, &partition))
-        {
-            self.held.until_job_ends(queued);
-            return None;
-        }
-        match self.waits.admission(logs, accounts, &queued) {
-            Admission::Go => {}
-            Admission::Refuse(detail) => queued.refused = Some(detail),
-            Admission::Wait => {
-                let mut surplus = self.waits.hold(logs, queued)?;
-                let detail =
-                    surplus.refused.take().map_or_else(refusal::too_many_waiting, |refused| *refused);
-                self.refuse(logs, accounts, acks, surplus, detail);
-                return None;
-            }
-        }
-        queued = self.verifier.pass(logs, queued)?;
-        queued.job.batch.set_append_time(logs.context.clock.wall_ms());
-        let outcome = match queued.refused.take() {
-            Some(refused) => Err(NotAppended::Refused(refused)),
-            None => append(logs, accounts, &queued),
-        };
-        let outcome = match outcome {
+    ) -> Option<WaitReason> {
+        let outcome = match self.try_append(logs, accounts, place, &mut queued) {
             Ok(appended) => Ok(appended),
-            Err(NotAppended::Refused(detail)) => Err(detail),
-            Err(NotAppended::Later(retry_after)) => {
-                self.held.look_again_at = logs.now() + retry_after;
-                return Some(queued);
-            }
-            Err(NotAppended::Prepared) => {
-                self.held.until_job_ends(queued);
-                return None;
-            }
+            Err(NotAppended::Refused(detail)) => Err(*detail),
+            Err(NotAppended::Waits(reason)) => match self.room_to_wait(logs, reason, &queued.job) {
+                Ok(_seat) => {
+                    self.waiting.hold(place, reason, HeldBatch { queued, _seat });
+                    return Some(reason);
+                }
+                Err(no_room) => Err(queued.refused.take().map_or(no_room, |refused| *refused)),
+            },
         };
         if let Some(admitted) = queued.admitted.take() {
             // Sending fails if the session has ended.
@@ -252,9 +192,67 @@ impl Appends {
         }
         match outcome {
             Ok(appended) => self.await_ack(logs, accounts, acks, queued, appended),
-            Err(detail) => self.refuse(logs, accounts, acks, queued, *detail),
+            Err(detail) => self.refuse(logs, accounts, acks, queued, detail),
         }
         None
+    }
+
+    fn try_append(
+        &mut self,
+        logs: &mut LocalLogs,
+        accounts: &RoomAccounts,
+        place: Place,
+        queued: &mut QueuedProduce,
+    ) -> Result<Appended, NotAppended> {
+        if let Some(reason) = self.waiting.reason_ahead(place) {
+            return Err(NotAppended::Waits(reason));
+        }
+        match admission::facts(logs, accounts, queued).admission() {
+            Admission::Append => {}
+            Admission::Wait(reason) => return Err(NotAppended::Waits(reason)),
+            Admission::Refuse(cause) => {
+                return Err(admission::in_words(logs, accounts, &queued.job, cause).into());
+            }
+        }
+        if !self.verifier.passes(logs, &queued.job)? {
+            return Err(NotAppended::Waits(WaitReason::Coordinator));
+        }
+        queued.job.batch.set_append_time(logs.context.clock.wall_ms());
+        if begins_job(logs, &queued.job)? {
+            return Err(NotAppended::Waits(WaitReason::Job));
+        }
+        let job = &queued.job;
+        let now = logs.now();
+        let waited = now.saturating_sub(queued.asked_at);
+        let wall_ms = logs.context.cluster_ms();
+        match logs.volume.append_checked(&job.partition, &job.batch, job.leader_epoch, waited, now, wall_ms) {
+            Ok(appended) => Ok(appended),
+            Err(AppendError::Later { retry_after }) => {
+                self.look_again_at = now + retry_after;
+                Err(NotAppended::Waits(WaitReason::Volume))
+            }
+            Err(error) => Err(refused_by_volume(logs, accounts, &job.partition, error).into()),
+        }
+    }
+
+    /// Refuses a batch if too many wait for this reason. [`Self::takes_more`] limits the short waits.
+    fn room_to_wait(
+        &self,
+        logs: &LocalLogs,
+        reason: WaitReason,
+        job: &ProduceJob,
+    ) -> Result<Option<Seat>, ErrorDetail> {
+        match reason {
+            WaitReason::Log => {
+                let seat =
+                    logs.context.shared.waiting_room.enter(job.partition.topic_id, job.batch.bytes().len());
+                seat.map(Some).ok_or_else(refusal::too_many_waiting)
+            }
+            WaitReason::Coordinator if self.waiting.load(reason).batches >= UNVERIFIED_MAX => {
+                Err(refusal::busy("batches wait for the coordinators of their transactions"))
+            }
+            WaitReason::Coordinator | WaitReason::Job | WaitReason::Volume => Ok(None),
+        }
     }
 
     /// Answers with a refusal, unless the log already has the batch. The refusal then concerns only new
@@ -335,11 +333,6 @@ pub(crate) fn is_with_job(logs: &LocalLogs, partition: &PartitionId) -> bool {
     logs.volume.is_lent(partition) || logs.due.is_being_created(partition)
 }
 
-/// True while the leader appends nothing, so that its successor can get the whole log.
-pub(crate) fn is_handing_over(logs: &LocalLogs, partition: &PartitionId) -> bool {
-    logs.leader(partition).is_some_and(|leader| leader.holds_batches(logs.now()))
-}
-
 /// Returns whether this node may acknowledge a batch that is already in the log. The replica must lead in
 /// the epoch that the producer knows, with a running lease, and must not have lost records. With acks=all
 /// the in-sync set must also be large enough. The batch is then acknowledged once the high watermark has
@@ -355,68 +348,44 @@ fn stands_by(logs: &LocalLogs, job: &ProduceJob) -> bool {
         && replica.waiting_acks.len() < WAITING_ACKS_MAX
 }
 
-fn append(
-    logs: &mut LocalLogs,
-    accounts: &RoomAccounts,
-    queued: &QueuedProduce,
-) -> Result<Appended, NotAppended> {
+/// Begins the job that prepares the log for this batch, if one is needed.
+fn begins_job(logs: &mut LocalLogs, job: &ProduceJob) -> Result<bool, ErrorDetail> {
     let now = logs.now();
-    let job = &queued.job;
-    let shared = &logs.context.shared;
-    let hint = || Shared::hint(&shared.image(), &job.partition);
-    let lease_runs = logs.context.lease_runs();
-    let replica = logs.replicas.get(&job.partition);
-    let leader = match replica.map(|replica| &replica.role) {
-        Some(Role::Leads(leader)) => leader,
-        Some(Role::Idle | Role::Follows(_)) | None => {
-            return Err(refusal::not_leader(&job.partition, hint(), logs.context.spu()).into());
-        }
-    };
-    let epoch = leader.term().epoch;
-    let may_lack_records = leader.may_lack_records();
-    if job.leader_epoch != epoch {
-        return Err(refusal::stale_epoch(job.leader_epoch.0, epoch.0, hint()).into());
-    }
-    leader
-        .admit(job.acks, lease_runs)
-        .map_err(|why| of_leader(logs, accounts, leader, &job.partition, why))?;
-    if replica.is_some_and(|replica| replica.waiting_acks.len() >= WAITING_ACKS_MAX) {
-        return Err(refusal::busy("batches wait for the in-sync replicas").into());
-    }
-    let waited = now.saturating_sub(queued.asked_at);
     let wall_ms = logs.context.cluster_ms();
-    let is_in_job = match job.batch.mirrored() {
-        None => logs.volume.prepare_soon(&job.partition, job.batch.size(), now, wall_ms),
-        Some(mirrored) => {
-            shared.source_epochs.admit(&shared.image(), job.partition, mirrored.source_epoch)?;
-            let copied = Copied { batches: job.batch.bytes().clone(), appended_ms: mirrored.appended_ms };
-            logs.volume.prepare_copy_soon(&job.partition, &copied, now, wall_ms)
-        }
+    let Some(mirrored) = job.batch.mirrored() else {
+        return Ok(logs.volume.prepare_soon(&job.partition, job.batch.size(), now, wall_ms));
     };
-    if is_in_job {
-        return Err(NotAppended::Prepared);
-    }
-    let appended = logs.volume.append_checked(&job.partition, &job.batch, epoch, waited, now, wall_ms);
-    appended.map_err(|error| match error {
-        AppendError::Later { retry_after } => NotAppended::Later(retry_after),
+    logs.context.shared.source_epochs.admit(&logs.context.image(), job.partition, mirrored.source_epoch)?;
+    let copied = Copied { batches: job.batch.bytes().clone(), appended_ms: mirrored.appended_ms };
+    Ok(logs.volume.prepare_copy_soon(&job.partition, &copied, now, wall_ms))
+}
+
+fn refused_by_volume(
+    logs: &LocalLogs,
+    accounts: &RoomAccounts,
+    partition: &PartitionId,
+    error: AppendError,
+) -> ErrorDetail {
+    let may_lack_records = logs.leader(partition).is_some_and(Leader::may_lack_records);
+    match error {
         // The batches before this one may be among the records that the leader lacks.
         AppendError::OutOfOrderSequence { .. } | AppendError::UnknownProducer if may_lack_records => {
-            doubts::end_is_unknown().into()
+            doubts::end_is_unknown()
         }
         AppendError::NotContiguous { .. } => {
-            ErrorDetail::not_written(v1::Reason::ExpectationFailed, error.to_string()).into()
+            ErrorDetail::not_written(v1::Reason::ExpectationFailed, error.to_string())
         }
         AppendError::OutOfSpace(shortage) => {
-            let elsewhere = hint().filter(|leader| leader.spu_id != logs.context.spu().0);
+            let leader = Shared::hint(&logs.context.image(), partition);
             let mut detail = accounts.refused(logs, Refusal::Full(shortage));
-            if let Some(reason) = accounts.refusals.reason_of(job.partition.topic_id) {
+            if let Some(reason) = accounts.refusals.reason_of(partition.topic_id) {
                 detail.message += &format!("; this topic needs more room than others: {reason}");
             }
-            detail.led_by(elsewhere).into()
+            detail.led_by(leader.filter(|leader| leader.spu_id != logs.context.spu().0))
         }
         other => {
-            let log_start = logs.volume.log(&job.partition).map_or(0, |log| log.log_start.get());
-            ErrorDetail { log_start, ..logs.context.place.append_error(&other, &logs.volume.facts()) }.into()
+            let log_start = logs.volume.log(partition).map_or(0, |log| log.log_start.get());
+            ErrorDetail { log_start, ..logs.context.place.append_error(&other, &logs.volume.facts()) }
         }
-    })
+    }
 }

@@ -10,4 +10,3 @@ pub(crate) mod reads;
 pub(crate) mod subscribers;
 pub(crate) mod transactions;
 pub(crate) mod uploads;
-mod waits;

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::acks::Acknowledger;
 use crate::replica::{Leader, Passage, Verified, Writer};
-use crate::runtime::messages::work::{MarkerWork, QueuedProduce};
+use crate::runtime::messages::work::MarkerWork;
 use crate::runtime::refusal;
 use crate::runtime::request::{Ending, ProduceJob, Unmarked, Verification};
 use crate::runtime::shared::Shared;
@@ -23,53 +23,49 @@ use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::doubts;
 use crate::runtime::worker::logs::replica::{AckToken, Role};
 
-/// Largest number of batches that wait for coordinators. The budgets of the sessions limit their bytes.
-const HELD_MAX: usize = 16_384;
 /// Pause after which a producer may retry a batch that no coordinator has verified.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The answer of a coordinator: the serial of the transaction.
 pub(crate) type Answer = (Writer, Result<u64, ErrorDetail>);
 
-/// Holds the first batches of transactions until their coordinators have answered.
+/// Asks the coordinators about the first batches of transactions.
 #[derive(Default)]
 pub(crate) struct Verifier {
-    verified: Verified<QueuedProduce>,
+    verified: Verified,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
-    held: usize,
     /// Producers that have gone on to a later epoch although the log has their transaction open: the first offset of that
     /// transaction, and the number of a later one.
     overtaken: BTreeMap<(PartitionId, ProducerId), (Offset, u32)>,
 }
 
 impl Verifier {
-    /// Gives the batch back if it can be appended or refused now. No marker may come between this call and the append.
-    pub(crate) fn pass(&mut self, logs: &LocalLogs, mut queued: QueuedProduce) -> Option<QueuedProduce> {
-        let job = &queued.job;
-        let is_led = |writer: &Writer| leader_of(logs, &writer.partition, writer.leader_epoch).is_ok();
-        let Some(writer) = writer_of(job).filter(|writer| queued.refused.is_none() && is_led(writer)) else {
-            return Some(queued);
-        };
-        let (answer, answered) = oneshot::channel();
-        let question = match self.question(job, writer, answer) {
-            Ok(question) => question,
-            Err(detail) => {
-                queued.refused = Some(Box::new(detail));
-                return Some(queued);
-            }
-        };
+    /// True if the batch may be appended now, and false if it must wait for a coordinator. No marker may come between
+    /// this call and the append.
+    pub(crate) fn passes(&mut self, logs: &LocalLogs, job: &ProduceJob) -> Result<bool, ErrorDetail> {
+        let Some(writer) = writer_of(job) else { return Ok(true) };
+        let transaction = job.transaction.as_ref().filter(|_| job.acks == Acks::All).ok_or_else(|| {
+            let why = "a batch of a transaction needs its transactional id, and acks=all";
+            ErrorDetail::not_written(Reason::InvalidArgument, why)
+        })?;
         let open = logs.volume.transactions(&job.partition).and_then(|log| log.open_of(writer.producer));
         let is_known = open.is_some_and(|open| open.epoch == writer.epoch)
             || logs.volume.appended_before(&job.partition, &job.batch).is_some();
-        match self.verified.on_batch(writer, is_known, queued) {
-            Passage::Free(queued) => return Some(queued),
-            Passage::Fenced(mut queued) => {
-                let why = AppendError::ProducerFenced.to_string();
-                queued.refused = Some(Box::new(ErrorDetail::not_written(Reason::ProducerFenced, why)));
-                return Some(queued);
+        match self.verified.on_batch(writer, is_known) {
+            Passage::Free => Ok(true),
+            Passage::Held => Ok(false),
+            Passage::Fenced => {
+                Err(ErrorDetail::not_written(Reason::ProducerFenced, AppendError::ProducerFenced.to_string()))
             }
-            Passage::Held => {}
             Passage::Ask => {
+                let (answer, answered) = oneshot::channel();
+                let producer = Producer { id: writer.producer, epoch: writer.epoch };
+                let question = Verification {
+                    transaction: transaction.clone(),
+                    producer,
+                    partition: writer.partition,
+                    answer,
+                };
                 // Without a place in the queue, the question is dropped together with `answer`.
                 drop(logs.context.shared.verifications.get().map(|queue| queue.try_send(question)));
                 self.answers.push(Box::pin(async move {
@@ -79,27 +75,9 @@ impl Verifier {
                     };
                     (writer, answered.await.unwrap_or_else(silent))
                 }));
+                Ok(false)
             }
         }
-        self.held += 1;
-        None
-    }
-
-    fn question(
-        &self,
-        job: &ProduceJob,
-        writer: Writer,
-        answer: oneshot::Sender<Result<u64, ErrorDetail>>,
-    ) -> Result<Verification, ErrorDetail> {
-        let transaction = job.transaction.clone().filter(|_| job.acks == Acks::All).ok_or_else(|| {
-            let why = "a batch of a transaction needs its transactional id, and acks=all";
-            ErrorDetail::not_written(Reason::InvalidArgument, why)
-        })?;
-        if self.held >= HELD_MAX {
-            return Err(refusal::busy("batches wait for the coordinators of their transactions"));
-        }
-        let producer = Producer { id: writer.producer, epoch: writer.epoch };
-        Ok(Verification { transaction, producer, partition: writer.partition, answer })
     }
 
     /// Waits for the next answer of a coordinator. `None` if no question is open. Cancel safe.
@@ -107,29 +85,20 @@ impl Verifier {
         self.answers.next().await
     }
 
-    /// Returns the batches that have waited for this answer, in their order. Some may be refused now.
-    pub(crate) fn on_answer(&mut self, logs: &LocalLogs, (writer, answer): Answer) -> Vec<QueuedProduce> {
+    /// Takes the answer of a coordinator. Returns the refusal, if the batches of that writer must not be appended.
+    pub(crate) fn on_answer(&mut self, logs: &LocalLogs, (writer, answer): Answer) -> Option<ErrorDetail> {
         let log = logs.volume.transactions(&writer.partition);
         let number = answer.as_ref().ok().map(|serial| Marker::number_of(*serial));
         let is_over =
             |number: &u32| log.is_some_and(|log| log.is_over(writer.producer, writer.epoch, *number));
-        let (is_verified, mut held) =
-            self.verified.on_answer(writer, number.filter(|number| !is_over(number)));
-        self.held -= held.len();
+        let is_verified = self.verified.on_answer(writer, number.filter(|number| !is_over(number)));
         let open = log.and_then(|log| log.open_of(writer.producer)).filter(|open| open.epoch < writer.epoch);
         if let Some((open, number)) = open.zip(number) {
             self.overtaken.entry((writer.partition, writer.producer)).or_insert((open.first_offset, number));
         }
-        if !is_verified {
-            let why = "the transaction has ended before this batch was appended";
-            let detail = answer
-                .err()
-                .unwrap_or_else(|| ErrorDetail::not_written(Reason::InvalidTransactionState, why));
-            for queued in held.iter_mut().filter(|queued| writer_of(&queued.job) == Some(writer)) {
-                queued.refused = Some(Box::new(detail.clone()));
-            }
-        }
-        held
+        let why = "the transaction has ended before this batch was appended";
+        let ended = || ErrorDetail::not_written(Reason::InvalidTransactionState, why);
+        (!is_verified).then(|| answer.err().unwrap_or_else(ended))
     }
 
     /// Forgets what was verified for leaderships that have ended.
@@ -151,11 +120,6 @@ impl Verifier {
         // The end of a transaction raises its epoch by one at most.
         marker.epoch.0 > open.epoch.0.saturating_add(1)
             || self.overtaken.get(&(partition, marker.producer)).is_some_and(is_later)
-    }
-
-    pub(crate) fn take_held(&mut self) -> Vec<QueuedProduce> {
-        (self.answers, self.held) = (FuturesUnordered::new(), 0);
-        self.verified.take_held()
     }
 
     /// Appends a marker if it is needed and possible, and answers when it is committed.
@@ -217,7 +181,8 @@ impl Verifier {
     }
 }
 
-fn writer_of(job: &ProduceJob) -> Option<Writer> {
+/// `None` unless the batch belongs to a transaction.
+pub(super) fn writer_of(job: &ProduceJob) -> Option<Writer> {
     let header = job.batch.header();
     let batch = header.producer.filter(|_| header.transactional)?;
     Some(Writer {
