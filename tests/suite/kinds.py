@@ -28,7 +28,6 @@ LIBRARIES = (
 IN_ONE_PROCESS = (
     "client/documented",
     "proto/formats",
-    "spu/whole_node",
     "tests/history/rules",
     "tests/repository",
 )

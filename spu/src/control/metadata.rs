@@ -136,7 +136,3 @@ impl Follower<'_> {
         }
     }
 }
-
-#[cfg(test)]
-#[path = "behind_tests.rs"]
-mod behind_tests;

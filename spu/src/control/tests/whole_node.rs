@@ -1,18 +1,14 @@
 //! A whole node on a disk in memory, between a fake controller and real clients over loopback sockets.
 
-mod fake_controller;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fake_controller::{Asked, CLUSTER, FakeController, PARTITION, TOPIC};
 use plimsoll_host::config::Span;
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::batch::{self, BatchBuilder, Compression, Limits, NewRecord};
 use plimsoll_proto::v1::spu_client::SpuClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Outcome, Reason, fetch_response, produce_response};
-use plimsoll_spu::{Spu, SpuSettings, StartError};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use plimsoll_storage::fs::{Disk as _, OpenMode, SharedDisk};
 use plimsoll_storage::volume::{is_migrated, read_identity};
@@ -21,6 +17,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
+
+use super::fake_controller::{Asked, Does, FakeController};
+use crate::runtime::testing::{CLUSTER, PARTITION};
+use crate::{Spu, SpuSettings, StartError};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -35,7 +35,7 @@ struct Setup {
 impl Setup {
     async fn new() -> Self {
         let host = Host::real();
-        let (controller, controller_address, task) = FakeController::start(&host).await;
+        let (controller, controller_address, task) = FakeController::start(&host, Does::Lead).await;
         let disk = Arc::new(MemoryDisk::new(MemoryDiskSettings::plain(256 << 20)));
         Self { host, disk, controller, controller_address, _controller: task }
     }
@@ -112,7 +112,7 @@ impl Producer {
         self.next += 1;
         v1::ProduceRequest {
             request_id: self.next,
-            topic_id: TOPIC.to_bytes(),
+            topic_id: PARTITION.topic_id.to_bytes(),
             partition: 0,
             leader_epoch: self.epoch,
             acks: v1::Acks::All.into(),
@@ -206,7 +206,7 @@ fn values(batches: &Bytes) -> Vec<Bytes> {
 
 fn earliest(credit_bytes: u64) -> v1::FetchOpen {
     v1::FetchOpen {
-        topic_id: TOPIC.to_bytes(),
+        topic_id: PARTITION.topic_id.to_bytes(),
         start_at: v1::StartAt::Earliest.into(),
         credit_bytes,
         ..v1::FetchOpen::default()

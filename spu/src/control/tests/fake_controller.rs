@@ -1,35 +1,49 @@
-//! A controller that grants every request and records it. It knows one node, which leads one topic.
+//! A controller for tests. Unless it is told otherwise, it leads, grants every request and records it. It knows one node,
+//! which leads one topic.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use futures::{Stream, StreamExt as _};
-use plimsoll_host::{Host, ServerOptions, Task};
-use plimsoll_proto::ids::{ClusterId, PartitionId, TopicId};
+use futures::{Stream, StreamExt as _, stream};
+use plimsoll_host::{Clock, Host, ServerOptions, Task};
 use plimsoll_proto::v1::control_server::{Control, ControlServer};
 use plimsoll_proto::v1::metadata_server::{Metadata, MetadataServer};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
-pub(crate) const CLUSTER: ClusterId = ClusterId([9; 16]);
-pub(crate) const TOPIC: TopicId = TopicId([4; 16]);
-pub(crate) const PARTITION: PartitionId = PartitionId { topic_id: TOPIC, index: 0 };
+use crate::runtime::testing::{CLUSTER, PARTITION};
+
+/// Short enough that a node does not treat a controller as silent.
+const BOOKMARKS: Duration = Duration::from_millis(100);
 
 type Boxed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A request to the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(super) enum Asked {
     Register { nonce: bytes::Bytes, address: String },
     ChangeVolume { wanted: v1::VolumeState },
     HandOver,
 }
 
+/// Reaction of the controller to a request.
 #[derive(Clone)]
-pub(crate) struct FakeController {
+pub(super) enum Does {
+    Lead,
+    /// Names this address as that of the leader. It still serves metadata.
+    Point(String),
+    Refuse(Reason),
+    Hang,
+}
+
+#[derive(Clone)]
+pub(super) struct FakeController {
+    clock: Clock,
+    does: Does,
     state: Arc<Mutex<State>>,
-    updates: watch::Sender<Option<v1::MetadataUpdate>>,
+    updates: watch::Sender<v1::MetadataUpdate>,
 }
 
 struct State {
@@ -46,7 +60,7 @@ struct State {
 
 impl FakeController {
     /// Starts the controller. Returns it with its address and the running server.
-    pub(crate) async fn start(host: &Host) -> (Self, String, Task) {
+    pub(super) async fn start(host: &Host, does: Does) -> (Self, String, Task) {
         let listener = host.network.bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let state = State {
@@ -60,7 +74,12 @@ impl FakeController {
             stale: Vec::new(),
             incarnation: 0,
         };
-        let fake = Self { state: Arc::new(Mutex::new(state)), updates: watch::channel(None).0 };
+        let fake = Self {
+            clock: host.clock.clone(),
+            does,
+            state: Arc::new(Mutex::new(state)),
+            updates: watch::Sender::default(),
+        };
         fake.publish();
         let server = plimsoll_host::server(&ServerOptions::default())
             .add_service(ControlServer::new(fake.clone()))
@@ -71,20 +90,42 @@ impl FakeController {
     }
 
     /// Requests so far, in order.
-    pub(crate) fn asked(&self) -> Vec<Asked> {
+    pub(super) fn asked(&self) -> Vec<Asked> {
         self.state.lock().expect("no panic inside").asked.clone()
     }
 
     /// Treats the present incarnation as stale from now on.
-    pub(crate) fn declare_stale(&self) {
+    pub(super) fn declare_stale(&self) {
         let mut state = self.state.lock().expect("no panic inside");
         let incarnation = state.incarnation;
         state.stale.push(incarnation);
     }
 
     /// Acts as a controller that serves a cluster at this level.
-    pub(crate) fn serve_level(&self, level: u32) {
+    pub(super) fn serve_level(&self, level: u32) {
         self.change(|state| state.feature_level = level);
+    }
+
+    /// Serves this metadata in place of its own.
+    pub(super) fn serve(&self, update: v1::MetadataUpdate) {
+        self.updates.send_replace(update);
+    }
+
+    pub(super) fn is_watched(&self) -> bool {
+        self.updates.receiver_count() > 0
+    }
+
+    async fn react(&self) -> Result<(), Status> {
+        match &self.does {
+            Does::Lead => Ok(()),
+            Does::Point(address) => {
+                let mut detail = ErrorDetail::not_written(Reason::NotControllerLeader, "not me");
+                detail.controller_address = address.clone();
+                Err(detail.into())
+            }
+            Does::Refuse(reason) => Err(ErrorDetail::not_written(*reason, "refused").into()),
+            Does::Hang => std::future::pending().await,
+        }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
@@ -121,7 +162,7 @@ impl FakeController {
             ..Default::default()
         };
         let topic = v1::TopicInfo {
-            topic_id: TOPIC.to_bytes(),
+            topic_id: PARTITION.topic_id.to_bytes(),
             name: "t".to_owned(),
             config: Some(v1::TopicConfig {
                 partitions: 1,
@@ -134,7 +175,7 @@ impl FakeController {
             partitions: vec![partition],
             ..Default::default()
         };
-        self.updates.send_replace(Some(v1::MetadataUpdate {
+        self.updates.send_replace(v1::MetadataUpdate {
             cluster_id: CLUSTER.to_bytes(),
             version: state.version,
             full: true,
@@ -144,7 +185,7 @@ impl FakeController {
             spus: if registered { vec![spu] } else { Vec::new() },
             topics: if registered { vec![topic] } else { Vec::new() },
             ..v1::MetadataUpdate::default()
-        }));
+        });
     }
 
     fn check(&self, cluster_id: &[u8], incarnation: u64) -> Result<(), ErrorDetail> {
@@ -166,6 +207,7 @@ impl Control for FakeController {
         &self,
         request: Request<v1::RegisterRequest>,
     ) -> Result<Response<v1::RegisterResponse>, Status> {
+        self.react().await?;
         let request = request.into_inner();
         self.check(&request.cluster_id, 0)?;
         let incarnation = self.change(|state| {
@@ -267,7 +309,29 @@ impl Metadata for FakeController {
     type WatchStream = Boxed<v1::MetadataUpdate>;
 
     async fn watch(&self, _: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let updates = tokio_stream::wrappers::WatchStream::new(self.updates.subscribe());
-        Ok(Response::new(updates.filter_map(|update| async move { update.map(Ok) }).boxed()))
+        if !matches!(self.does, Does::Point(_)) {
+            self.react().await?;
+        }
+        let mut updates = self.updates.subscribe();
+        updates.mark_changed();
+        let first = (self.clock.clone(), updates, v1::MetadataUpdate::default());
+        let updates = stream::unfold(first, |(clock, mut updates, last)| async move {
+            let update = match clock.timeout(BOOKMARKS, updates.changed()).await {
+                Ok(changed) => changed.ok().map(|()| updates.borrow_and_update().clone())?,
+                Err(_) => bookmark(last),
+            };
+            Some((Ok(update.clone()), (clock, updates, update)))
+        });
+        Ok(Response::new(updates.boxed()))
+    }
+}
+
+fn bookmark(last: v1::MetadataUpdate) -> v1::MetadataUpdate {
+    v1::MetadataUpdate {
+        previous_version: last.version,
+        full: false,
+        spus: Vec::new(),
+        topics: Vec::new(),
+        ..last
     }
 }
