@@ -4,40 +4,21 @@
 
 use plimsoll_client::{Client, Record};
 use plimsoll_host::Host;
-use plimsoll_host::process::{Role, ServerPlan, Servers};
+use plimsoll_host::process::{ServerPlan, Servers};
 use serde_json::{Value, json};
 
-use crate::process::{Folder, WAIT_MAX, block_on, plimsoll};
+use crate::process::cluster::Cluster;
+use crate::process::{WAIT_MAX, block_on};
 
 const MIB: u64 = 1 << 20;
 
 /// One controller, and storage nodes of 64 MiB.
-struct Cluster {
-    _servers: Servers,
-    _folder: Folder,
-    controller: String,
+fn start(name: &str, spus: u32) -> Cluster<Servers> {
+    let spu = ServerPlan::with(["--byte-limit", "64MiB", "--retention-check-interval", "1s"]);
+    Cluster::of_servers(name, 1, spu.times(spus))
 }
 
-impl Cluster {
-    fn start(name: &str, spus: u32) -> Self {
-        let folder = Folder::new(name);
-        let spu = ServerPlan::with(["--byte-limit", "64MiB", "--retention-check-interval", "1s"]);
-        let servers = folder.cluster(vec![ServerPlan::default()], spu.times(spus));
-        let controller = servers.places(Role::Controller)[0].address.clone();
-        Self { _servers: servers, _folder: folder, controller }
-    }
-
-    fn ask(&self, line: &str) -> (i32, String, String) {
-        plimsoll(&format!("{line} --controller {}", self.controller).split(' ').collect::<Vec<_>>())
-    }
-
-    /// The document of a command that succeeds, and its warnings.
-    fn json(&self, line: &str) -> (Value, String) {
-        let (code, out, err) = self.ask(&format!("{line} -o json"));
-        assert_eq!(code, 0, "{line}: {out}{err}");
-        (serde_json::from_str(&out).unwrap(), err)
-    }
-
+impl Cluster<Servers> {
     fn write(&self, partition: u32, bytes: u64) {
         block_on(async {
             let client = Client::builder().controllers([&self.controller]).build().await.unwrap();
@@ -54,7 +35,7 @@ impl Cluster {
         let clock = Host::real().clock;
         let until = clock.now() + WAIT_MAX;
         loop {
-            let (described, _) = self.json("topic describe t");
+            let (described, _) = self.succeeds("topic describe t");
             let partitions = described["topic"]["partitions"].as_array().unwrap();
             let sizes: Vec<u64> =
                 partitions.iter().map(|found| found["bytes"].as_u64().unwrap_or(u64::MAX)).collect();
@@ -73,31 +54,31 @@ impl Cluster {
 
 #[test]
 fn partitions_on_several_nodes_share_the_limit_of_their_topic() {
-    let cluster = Cluster::start("topic-limit", 3);
-    cluster.json("topic create t --partitions 3 --replicas 1 --retention-topic-bytes 6MiB --segment-bytes 256KiB --batch-bytes-max 64KiB");
+    let cluster = start("topic-limit", 3);
+    cluster.succeeds("topic create t --partitions 3 --replicas 1 --retention-topic-bytes 6MiB --segment-bytes 256KiB --batch-bytes-max 64KiB");
     cluster.write(0, 12 * MIB);
     cluster.until_sizes(&[6 * MIB, 0, 0]);
     cluster.write(1, 6 * MIB);
     cluster.until_sizes(&[3 * MIB, 3 * MIB, 0]);
-    cluster.json("topic add-partitions t --to 5");
+    cluster.succeeds("topic add-partitions t --to 5");
     cluster.write(4, 6 * MIB);
     cluster.until_sizes(&[2 * MIB, 2 * MIB, 0, 0, 2 * MIB]);
 
-    let (lowered, _) = cluster.json("retention set t --topic-bytes 3MiB");
+    let (lowered, _) = cluster.succeeds("retention set t --topic-bytes 3MiB");
     let lost = lowered["loss"]["bytes"].as_u64().unwrap();
     assert!((2 * MIB..5 * MIB).contains(&lost), "{lowered:#}");
     assert!(lowered["undo"].as_str().unwrap().contains("--retention-topic-bytes 6291456"), "{lowered:#}");
     cluster.until_sizes(&[MIB, MIB, 0, 0, MIB]);
-    assert!(cluster.ask("topic describe t").1.contains("kept 3MiB in all"));
-    assert_eq!(cluster.json("retention show t").0["topics"][0]["retention_topic_bytes"], json!(3 * MIB));
+    assert!(cluster.run("topic describe t").1.contains("kept 3MiB in all"));
+    assert_eq!(cluster.succeeds("retention show t").0["topics"][0]["retention_topic_bytes"], json!(3 * MIB));
 }
 
 #[test]
 fn limits_that_do_not_fit_and_topics_without_one_are_named() {
-    let cluster = Cluster::start("topic-limit-sums", 1);
-    let warns = |line: &str| cluster.json(line).1;
+    let cluster = start("topic-limit-sums", 1);
+    let warns = |line: &str| cluster.succeeds(line).1;
     let doctor = |name: &str| {
-        let report: Value = serde_json::from_str(&cluster.ask("doctor -o json").1).unwrap();
+        let report: Value = serde_json::from_str(&cluster.run("doctor -o json").1).unwrap();
         let found = report["checks"].as_array().unwrap().iter().find(|check| check["check"] == name);
         found.map(|check| format!("{} {}", check["result"], check["found"])).unwrap_or_default()
     };

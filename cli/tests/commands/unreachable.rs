@@ -6,9 +6,10 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::process::{Folder, Running, command, plimsoll};
+use crate::process::Running;
+use crate::process::cluster::Cluster;
 use plimsoll_host::Host;
-use plimsoll_host::process::{Role, ServerPlan, Servers};
+use plimsoll_host::process::{ServerPlan, Servers};
 
 const NO_CONNECTION: i32 = 3;
 const TIMED_OUT: i32 = 124;
@@ -37,32 +38,7 @@ impl Deaf {
     }
 }
 
-/// Three controllers and a storage node, each a process.
-struct Cluster {
-    controllers: Vec<String>,
-    servers: Servers,
-    folder: Folder,
-}
-
-impl Cluster {
-    fn start(name: &str) -> Self {
-        let folder = Folder::new(name);
-        let spu = ServerPlan::with(["--byte-limit", "64MiB"]);
-        let servers = folder.cluster(ServerPlan::default().times(3), vec![spu]);
-        let controllers =
-            servers.places(Role::Controller).iter().map(|place| place.address.clone()).collect();
-        Self { controllers, servers, folder }
-    }
-
-    fn arguments<'a>(&'a self, arguments: &[&'a str]) -> Vec<&'a str> {
-        let named = self.controllers.iter().flat_map(|at| ["--controller", at]);
-        arguments.iter().copied().chain(named).collect()
-    }
-
-    fn ask(&self, arguments: &[&str]) -> (i32, String, String) {
-        plimsoll(&self.arguments(arguments))
-    }
-
+impl Cluster<Servers> {
     /// Ends with this code, soon, and says all of these words.
     fn ends(&self, arguments: &[&str], code: i32, words: &[&str]) {
         let clock = Host::real().clock;
@@ -81,7 +57,8 @@ mod long {
 
     #[test]
     fn commands_for_records_end_typed_and_say_what_they_waited_for() {
-        let mut cluster = Cluster::start("unreachable");
+        let spu = ServerPlan::with(["--byte-limit", "64MiB"]);
+        let mut cluster = Cluster::of_servers("unreachable", 3, vec![spu]);
         let records = cluster.folder.file("records", "one\ntwo\n");
         let produce = ["produce", "orders", "--file", &records];
         let created = || cluster.ask(&["topic", "create", "orders"]).0 == 0;
@@ -97,8 +74,8 @@ mod long {
         let (_, status, err) = cluster.ask(&["cluster", "status", "-o", "json"]);
         let status: serde_json::Value = serde_json::from_str(&status).unwrap();
         let leader = status["leader"].as_u64().unwrap_or_else(|| panic!("{status:#}{err}"));
-        let survivor = cluster.servers.controllers.swap_remove(usize::try_from(leader % 3).unwrap());
-        cluster.servers.controllers = vec![survivor];
+        let survivor = cluster.server.controllers.swap_remove(usize::try_from(leader % 3).unwrap());
+        cluster.server.controllers = vec![survivor];
         let leaderless = || cluster.ask(&["topic", "list"]).0 == NO_CONNECTION;
         assert!((0..100).any(|_| leaderless()), "the one that is left does not lead");
         let brief = ["--timeout", "3s"];
@@ -112,7 +89,7 @@ mod long {
         cluster.ends(&["bench", "consume", "orders"], 0, &[]);
 
         // Without the only storage node either: a leader may come back, so it is waited for, and said who is missing.
-        cluster.servers.spus.clear();
+        cluster.server.spus.clear();
         let lost = [&*format!("no connection to spu 1: {address}: nothing listens there")];
         for read in [
             &["consume", "orders", "--until-end"][..],
@@ -122,7 +99,7 @@ mod long {
             cluster.ends(&[read, &brief].concat(), TIMED_OUT, &lost);
         }
         // One that follows a topic waits as long as it is let, and says for what.
-        let mut follows = command(&cluster.arguments(&["consume", "orders"]));
+        let mut follows = cluster.command(&["consume", "orders"]);
         let mut follows = Running(follows.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
         let line = BufReader::new(follows.0.stderr.take().unwrap()).lines().next();
         let line = line.expect("it says something").unwrap();
@@ -136,7 +113,7 @@ mod long {
         drop(deaf);
 
         // Nothing listens at all.
-        cluster.servers.controllers.clear();
+        cluster.server.controllers.clear();
         for arguments in [
             &produce[..],
             &bench,

@@ -1,4 +1,4 @@
-//! A cluster of one process, and what is asked of it.
+//! A cluster of real processes, and what is asked of it.
 
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -6,16 +6,17 @@ use std::process::{Command, Stdio};
 
 use plimsoll_client::Client;
 use plimsoll_host::Host;
-use plimsoll_host::process::Server;
+use plimsoll_host::process::{Role, Server, ServerPlan, Servers};
 use serde_json::Value;
 
 use super::{Folder, WAIT_MAX, block_on, command, free_addresses};
 
-/// A cluster in one process, on ports and in a folder of its own.
-pub(crate) struct Cluster {
+/// A cluster on ports and in a folder of its own. `S` runs it: one process, or [`Servers`], or the test itself.
+pub(crate) struct Cluster<S = Server> {
+    pub(crate) server: S,
     pub(crate) folder: Folder,
+    /// The addresses of the controllers, with commas between them.
     pub(crate) controller: String,
-    pub(crate) server: Server,
 }
 
 /// Another process may take a free port before the server does.
@@ -58,7 +59,21 @@ impl Cluster {
             Err(ended) => panic!("{ended}"),
         }
     }
+}
 
+impl Cluster<Servers> {
+    /// Starts a process for each controller and for each storage node.
+    pub(crate) fn of_servers(name: &str, controllers: u32, spus: Vec<ServerPlan>) -> Self {
+        let folder = Folder::new(name);
+        let server = folder.cluster(ServerPlan::default().times(controllers), spus);
+        let addresses: Vec<&str> =
+            server.places(Role::Controller).iter().map(|it| it.address.as_str()).collect();
+        let controller = addresses.join(",");
+        Self { server, folder, controller }
+    }
+}
+
+impl<S> Cluster<S> {
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = command(arguments);
         command.args(["--controller", &self.controller]);
@@ -70,6 +85,31 @@ impl Cluster {
         let output = self.command(arguments).output().expect("the binary runs");
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("output is UTF-8");
         (output.status.code().expect("it ends by itself"), text(output.stdout), text(output.stderr))
+    }
+
+    /// As [`Self::ask`], with spaces between the arguments.
+    pub(crate) fn run(&self, line: &str) -> (i32, String, String) {
+        self.ask(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// The document of a command that succeeds, and its warnings.
+    pub(crate) fn succeeds(&self, line: &str) -> (Value, String) {
+        let (code, out, err) = self.run(&format!("{line} -o json"));
+        assert_eq!(code, 0, "{line}: {out}{err}");
+        (serde_json::from_str(&out).expect("a document"), err)
+    }
+
+    /// Runs a command until it ends with this code and says these words. Returns its output.
+    pub(crate) fn wait_for(&self, line: &str, code: i32, words: &str) -> String {
+        let clock = Host::real().clock;
+        let until = clock.now() + WAIT_MAX;
+        loop {
+            let (found, out, err) = self.run(line);
+            if found == code && (out.contains(words) || err.contains(words)) {
+                return out;
+            }
+            assert!(clock.now() < until, "{line}: {found} {out}{err}");
+        }
     }
 
     pub(crate) fn json(&self, arguments: &[&str]) -> Value {

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     /// Three controllers, four nodes, and one partition on the first three nodes.
-    struct Cluster {
+    struct Answers {
         status: ClusterStatusResponse,
         partition: PartitionInfo,
     }
@@ -91,7 +91,7 @@ mod tests {
         ReplicaAssignment { spu_id, ..Default::default() }
     }
 
-    impl Cluster {
+    impl Answers {
         fn whole() -> Self {
             let controller = |id: u64| ControllerStatus {
                 controller_id: id,
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_server_waits_for_those_that_it_relies_on_and_gives_the_others_time() {
-        type Case = (&'static str, fn(&mut Cluster), [Option<(usize, usize)>; 2]);
+        type Case = (&'static str, fn(&mut Answers), [Option<(usize, usize)>; 2]);
         let free = Some((0, 0));
         let cases: [Case; 11] = [
             ("whole", |_| {}, [free, free]),
@@ -194,7 +194,7 @@ mod tests {
             ),
         ];
         for (case, change, expected) in cases {
-            let mut cluster = Cluster::whole();
+            let mut cluster = Answers::whole();
             change(&mut cluster);
             assert_eq!(cluster.reasons(), expected, "{case}");
         }

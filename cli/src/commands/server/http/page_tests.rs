@@ -12,14 +12,14 @@ use super::super::controller::{ControllerFile, start};
 use super::*;
 
 /// A controller and a storage node in a folder of their own.
-struct Cluster {
+struct ServedEndpoint {
     endpoint: Endpoint,
     node: NodeHandle,
     folder: PathBuf,
     _parts: (plimsoll_controller::Controller, Spu),
 }
 
-impl Cluster {
+impl ServedEndpoint {
     async fn start(host: &Host, name: &str) -> Self {
         let folder = std::env::temp_dir().join(format!("plimsoll-{name}-{}", std::process::id()));
         let (controller, spu) = (folder.join("controller"), folder.join("spu"));
@@ -98,7 +98,7 @@ fn table(families: &[Family]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_metrics_is_exact() {
     let host = Host::real();
-    let cluster = Cluster::start(&host, "metrics-page").await;
+    let cluster = ServedEndpoint::start(&host, "metrics-page").await;
     let process = Process::new(&host.network);
     let sources: [(&str, Vec<Family>); 3] = [
         ("spu", families(&*NodeMetrics::of(&cluster.node))),
@@ -120,7 +120,7 @@ fn named(text: &str) -> BTreeSet<&str> {
 #[tokio::test(flavor = "multi_thread")]
 async fn alerts_and_the_dashboard_use_only_what_a_running_cluster_has() {
     let host = Host::real();
-    let cluster = Cluster::start(&host, "metrics-used").await;
+    let cluster = ServedEndpoint::start(&host, "metrics-used").await;
     cluster.ready(&host).await;
     let scrape = cluster.ask("/metrics").text;
     cluster.stop().await;
