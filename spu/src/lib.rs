@@ -23,6 +23,7 @@ mod rate;
 pub mod replica;
 pub mod room;
 pub mod runtime;
+mod series;
 pub mod server;
 pub mod session;
 mod tiering;

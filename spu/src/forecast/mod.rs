@@ -2,8 +2,8 @@
 //! decision of the node depends on it.
 //!
 //! ```text
-//!   growth of each topic --> Series --> Pattern --> within the topic's limits --+
-//!   growth of other files -> Series --> Pattern --------------------------------+--> the time at which the sum passes a mark
+//!   growth of each topic --> GrowthHistory --> Pattern --> within the topic's limits --+
+//!   growth of other files -> GrowthHistory --> Pattern --------------------------------+--> the time at which the sum passes a mark
 //! ```
 
 mod series;
@@ -18,7 +18,7 @@ use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{TopicGrowth, VolumeFacts, VolumeForecast, VolumeGrower};
 
-use self::series::{Pattern, SPAN_MIN_S, Series};
+use self::series::{GrowthHistory, Pattern, SPAN_MIN_S};
 use crate::room::ExpectedGrowth;
 
 /// This many topics have a series of their own. The smaller ones share one.
@@ -107,9 +107,9 @@ impl VolumeLoad {
 /// The past of one volume.
 #[derive(Debug, Default)]
 pub struct Forecaster {
-    topics: BTreeMap<TopicId, Series>,
-    small_topics: Series,
-    other_files: Series,
+    topics: BTreeMap<TopicId, GrowthHistory>,
+    small_topics: GrowthHistory,
+    other_files: GrowthHistory,
     /// The growth since the last look at which the volume was above its mark of reclaim. `None` stands for other files.
     grown: BTreeMap<Option<TopicId>, f64>,
 }
@@ -142,7 +142,7 @@ impl Forecaster {
                 let Some(smallest) = smallest.filter(|it| topics[it].kept * 2.0 < topic.kept) else { return };
                 self.topics.remove(&smallest);
             }
-            self.topics.insert(*id, Series::default());
+            self.topics.insert(*id, GrowthHistory::default());
         }
     }
 
@@ -256,7 +256,7 @@ enum Owner {
 /// A series whose growth goes on.
 struct Grower<'a> {
     owner: Owner,
-    series: &'a Series,
+    series: &'a GrowthHistory,
     pattern: Pattern,
     topic: TopicLoad,
 }

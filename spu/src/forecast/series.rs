@@ -1,8 +1,8 @@
 //! The past of a number that grows, and the pattern that predicts its future. Times are seconds, amounts are bytes.
 
-use std::collections::VecDeque;
-
 use plimsoll_proto::numbers::saturate;
+
+use crate::series::Series;
 
 /// Time between two points of each scale. The last scale reaches back ten days.
 const STEPS_S: [f64; 7] = [5.0, 15.0, 60.0, 200.0, 600.0, 1800.0, 7200.0];
@@ -29,7 +29,7 @@ pub(super) struct Pattern {
 #[derive(Debug)]
 struct Scale {
     step_s: f64,
-    totals: VecDeque<f64>,
+    totals: Series<f64, POINTS_MAX>,
     /// Time since the last point.
     behind_s: f64,
     /// `None` unless growth recurs.
@@ -105,21 +105,24 @@ impl Scale {
 
 /// Takes 7 KiB.
 #[derive(Debug)]
-pub(super) struct Series {
+pub(super) struct GrowthHistory {
     total: f64,
     /// The finest first.
     scales: [Scale; STEPS_S.len()],
 }
 
-impl Default for Series {
+impl Default for GrowthHistory {
     fn default() -> Self {
-        let scale =
-            |step_s| Scale { step_s, totals: [0.0].into(), behind_s: 0.0, pattern: None, is_even: false };
+        let scale = |step_s| {
+            let mut totals = Series::default();
+            totals.push(0.0);
+            Scale { step_s, totals, behind_s: 0.0, pattern: None, is_even: false }
+        };
         Self { total: 0.0, scales: STEPS_S.map(scale) }
     }
 }
 
-impl Series {
+impl GrowthHistory {
     /// The number has grown by `grown` within the last `passed_s`.
     pub(super) fn add(&mut self, grown: f64, passed_s: f64) {
         self.total += grown;
@@ -128,10 +131,7 @@ impl Series {
             let has_new_point = scale.behind_s >= scale.step_s;
             while scale.behind_s >= scale.step_s {
                 scale.behind_s -= scale.step_s;
-                if scale.totals.len() == POINTS_MAX {
-                    scale.totals.pop_front();
-                }
-                scale.totals.push_back(self.total - grown * scale.behind_s / passed_s);
+                scale.totals.push(self.total - grown * scale.behind_s / passed_s);
             }
             if has_new_point {
                 scale.fit();

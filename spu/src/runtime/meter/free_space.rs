@@ -1,6 +1,5 @@
 //! The free space of a volume during the last hour, for people who look only after the trouble has begun.
 
-use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -8,13 +7,17 @@ use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::numbers::millis;
 use plimsoll_proto::v1;
 
-const KEPT: Duration = Duration::from_secs(3600);
+use crate::series::Series;
+
 /// One sample stands for this many seconds.
 const STEP_S: u64 = 5;
 
+/// An hour of steps, and the one that has begun.
+type Samples = Series<(Duration, u64), 721>;
+
 /// Times and free bytes, the oldest first. Each step keeps its lowest sample, so that a short shortage stays visible.
 #[derive(Debug, Default)]
-pub(crate) struct FreeSpace(Mutex<VecDeque<(Duration, u64)>>);
+pub(crate) struct FreeSpace(Mutex<Samples>);
 
 impl FreeSpace {
     pub(crate) fn note(&self, now: Duration, facts: &v1::VolumeFacts) {
@@ -22,13 +25,9 @@ impl FreeSpace {
             return;
         }
         let mut samples = self.samples();
-        match samples.back_mut().filter(|(at, _)| at.as_secs() / STEP_S == now.as_secs() / STEP_S) {
-            Some(last) if facts.free_bytes <= last.1 => *last = (now, facts.free_bytes),
-            Some(_) => {}
-            None => samples.push_back((now, facts.free_bytes)),
-        }
-        while samples.front().is_some_and(|(at, _)| now.saturating_sub(*at) > KEPT) {
-            samples.pop_front();
+        let step = now.as_secs() / STEP_S;
+        if samples.newest_of(step).is_none_or(|(_, lowest)| facts.free_bytes <= *lowest) {
+            samples.set(step, (now, facts.free_bytes));
         }
     }
 
@@ -40,7 +39,7 @@ impl FreeSpace {
         v1::ListFreeSpaceResponse { samples: self.samples().iter().map(sample).collect() }
     }
 
-    fn samples(&self) -> MutexGuard<'_, VecDeque<(Duration, u64)>> {
+    fn samples(&self) -> MutexGuard<'_, Samples> {
         self.0.lock().ignore_poison()
     }
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::series::{Point, Series};
+use super::series::{HourAndDay, Point};
 
 /// A series takes at most 8 KiB.
 const SERIES_MAX: usize = 500;
@@ -15,7 +15,7 @@ const EVICTION_FACTOR: u64 = 2;
 
 #[derive(Debug)]
 struct Ranked {
-    series: Series,
+    series: HourAndDay,
     /// The largest sample, less its decay.
     rank: u64,
 }
@@ -25,12 +25,12 @@ struct Ranked {
 pub(super) struct LargestSeries<K> {
     kept: BTreeMap<K, Ranked>,
     /// The series of all other subjects. It begins anew when a figure is dropped, because only later zeros are certain.
-    zeros: Series,
+    zeros: HourAndDay,
 }
 
 impl<K> Default for LargestSeries<K> {
     fn default() -> Self {
-        Self { kept: BTreeMap::new(), zeros: Series::default() }
+        Self { kept: BTreeMap::new(), zeros: HourAndDay::default() }
     }
 }
 
@@ -47,7 +47,7 @@ impl<K: Ord + Clone> LargestSeries<K> {
         if is_complete {
             self.zeros.push(tick, Point::default());
         } else {
-            self.zeros = Series::default();
+            self.zeros = HourAndDay::default();
         }
     }
 
@@ -73,16 +73,16 @@ impl<K: Ord + Clone> LargestSeries<K> {
         evicted.is_some_and(|subject| self.kept.remove(&subject).is_some())
     }
 
-    pub(super) fn of(&self, subject: &K) -> &Series {
+    pub(super) fn of(&self, subject: &K) -> &HourAndDay {
         self.kept.get(subject).map_or(&self.zeros, |ranked| &ranked.series)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &Series)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &HourAndDay)> {
         self.kept.iter().map(|(subject, ranked)| (subject, &ranked.series))
     }
 
     /// The series of each subject that has none of its own.
-    pub(super) fn zeros(&self) -> &Series {
+    pub(super) fn zeros(&self) -> &HourAndDay {
         &self.zeros
     }
 }

@@ -13,7 +13,7 @@ use plimsoll_proto::numbers::millis;
 use plimsoll_proto::v1;
 
 use self::largest::LargestSeries;
-use self::series::Series;
+use self::series::HourAndDay;
 pub(crate) use self::series::{Period, Point, TICK};
 
 /// The figures of a node at one moment.
@@ -29,7 +29,7 @@ pub(crate) struct Sample {
 #[derive(Debug, Default)]
 pub(crate) struct Timeline {
     byte_totals: BTreeMap<TopicId, Point>,
-    node: Series,
+    node: HourAndDay,
     topics: LargestSeries<TopicId>,
     /// Each topic of a group has its own series, because a user may not see all of them.
     lags: LargestSeries<(Arc<str>, TopicId)>,
@@ -89,7 +89,7 @@ impl Timeline {
     }
 
     /// `certain` covers the time for which no figure of the subject was dropped.
-    fn empty_answer(&self, period: Period, certain: &Series) -> v1::ListTimelineResponse {
+    fn empty_answer(&self, period: Period, certain: &HourAndDay) -> v1::ListTimelineResponse {
         v1::ListTimelineResponse {
             step_ms: millis(period.step()),
             has_dropped: certain.points(period).len() < self.node.points(period).len(),

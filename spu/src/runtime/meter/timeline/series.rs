@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::series::Series;
+
 /// Time between two samples. Each sample is one point of the hour.
 pub(crate) const TICK: Duration = Duration::from_secs(15);
 /// Samples in one point of the day.
@@ -31,28 +33,27 @@ impl Period {
 
 /// Points without gaps, the oldest first. The time before the first point is not known.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Series {
-    hour: VecDeque<Point>,
-    day: VecDeque<Point>,
+pub(super) struct HourAndDay {
+    hour: Series<Point, POINTS>,
+    day: Series<Point, POINTS>,
     /// Sum and number of the samples in the newest point of the day.
     newest_sum: Point,
     newest_samples: u64,
 }
 
-impl Series {
+impl HourAndDay {
     /// Adds the sample with the number `tick`. Numbers follow each other.
     pub(super) fn push(&mut self, tick: u64, sample: Point) {
-        push_bounded(&mut self.hour, sample);
-        if tick.is_multiple_of(TICKS_IN_DAY_POINT.into()) {
+        self.hour.push(sample);
+        let step = tick / u64::from(TICKS_IN_DAY_POINT);
+        if self.day.newest_of(step).is_none() {
             self.newest_sum = Point::default();
             self.newest_samples = 0;
-        } else {
-            self.day.pop_back();
         }
         self.newest_sum = [0, 1].map(|figure| self.newest_sum[figure].saturating_add(sample[figure]));
         self.newest_samples += 1;
         // Rounding up keeps a trickle apart from silence.
-        push_bounded(&mut self.day, self.newest_sum.map(|sum| sum.div_ceil(self.newest_samples)));
+        self.day.set(step, self.newest_sum.map(|sum| sum.div_ceil(self.newest_samples)));
     }
 
     pub(super) fn points(&self, period: Period) -> &VecDeque<Point> {
@@ -67,20 +68,13 @@ impl Series {
     }
 }
 
-fn push_bounded(points: &mut VecDeque<Point>, point: Point) {
-    if points.len() == POINTS {
-        points.pop_front();
-    }
-    points.push_back(point);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_point_of_the_day_is_the_mean_of_its_samples_so_far() {
-        let mut series = Series::default();
+        let mut series = HourAndDay::default();
         for (tick, sample) in [(22, [10, 0]), (23, [30, 1]), (24, [7, 0])] {
             series.push(tick, sample);
         }
@@ -90,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_series_keeps_one_hour_and_one_day() {
-        let mut series = Series::default();
+        let mut series = HourAndDay::default();
         series.push(0, [u64::MAX, 1]);
         (1..5760).for_each(|tick| series.push(tick, [0, 0]));
         for (period, seconds) in [(Period::Hour, 3600), (Period::Day, 86_400)] {
