@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use plimsoll_client::{Client, SpuId, StartAt};
+use plimsoll_client::{Client, ConsumedRecord, SpuId, StartAt};
 use plimsoll_history::{Event, Held, Payload};
 use plimsoll_host::{Clock, Host};
 use plimsoll_proto::ids::{Offset, PartitionId};
@@ -60,6 +60,21 @@ pub async fn hold(
     topic: &str,
     excused: impl Fn(u32) -> bool,
 ) -> anyhow::Result<()> {
+    hold_and_show(host, client, evidence, topic, excused, |_, _| {}).await
+}
+
+/// As [`hold`]. `look` gets each record with its node, those of one copy in their order.
+///
+/// # Errors
+/// As [`hold`].
+pub async fn hold_and_show(
+    host: &Host,
+    client: &Client,
+    evidence: &Evidence,
+    topic: &str,
+    excused: impl Fn(u32) -> bool,
+    mut look: impl FnMut(u32, &ConsumedRecord),
+) -> anyhow::Result<()> {
     let image = client.metadata();
     let info = image.topic_by_name(topic).context("the topic is gone")?.clone();
     let topic_id = client.topic_id(topic).context("the topic is gone")?;
@@ -85,6 +100,9 @@ pub async fn hold(
                     Err(error) => return Err(error),
                 }
             };
+            records.iter().for_each(|record| look(replica.spu_id, record));
+            let known =
+                |it: &ConsumedRecord| (it.offset, Payload::of(it.key.as_deref(), it.value.as_deref()));
             let offset = |value| Offset::new(value).context("an offset");
             evidence.record(Event::Held(Held {
                 spu: SpuId(replica.spu_id),
@@ -92,7 +110,7 @@ pub async fn hold(
                 leader: replica.spu_id == partition.leader,
                 log_start: offset(ends.log_start)?,
                 high_watermark: offset(ends.high_watermark)?,
-                records,
+                records: records.iter().map(known).collect(),
             }));
         }
     }
@@ -136,7 +154,7 @@ async fn records_of(
     partition: u32,
     spu: SpuId,
     end: u64,
-) -> anyhow::Result<Vec<(Offset, Payload)>> {
+) -> anyhow::Result<Vec<ConsumedRecord>> {
     let reading = async {
         let consumer = client.consumer(topic).partitions([partition]).replica(spu);
         let mut consumer = consumer.start(StartAt::Earliest).until_end().build().await?;
@@ -144,8 +162,7 @@ async fn records_of(
         while let Some(record) = consumer.next().await {
             let record = record?;
             if record.offset.get() < end {
-                let payload = Payload::of(record.key.as_deref(), record.value.as_deref());
-                records.push((record.offset, payload));
+                records.push(record);
             }
         }
         anyhow::Ok(records)

@@ -3,12 +3,11 @@
 //! This crate contains no server code. It starts the `plimsoll` binary, and uses the public SDK, the generated
 //! stubs and the command line.
 //!
-//! Start at [`demo`] and [`scenario`]. [`rig`] creates disks and the network, [`cluster`] starts the servers,
+//! Start at [`scenario`] and its [demo](scenario::demo). [`rig`] creates disks and the network, [`cluster`] starts the servers,
 //! [`filler`] fills disks, and [`nemesis`] has the other faults.
 
 pub mod cluster;
 pub mod copies;
-pub mod demo;
 pub mod filler;
 pub mod flights;
 pub mod hammer;

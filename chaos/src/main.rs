@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use plimsoll_chaos::demo::{self, Options, Verdict};
 use plimsoll_chaos::nemesis::short_writes;
 use plimsoll_chaos::rig::network::leave_the_machines_network;
 use plimsoll_chaos::rig::{DiskKind, Privilege, last_run, privilege};
+use plimsoll_chaos::scenario::demo::{self, Options, Verdict};
 use plimsoll_chaos::scenario::{self, Outcome, Show, Totals, liveness};
 use plimsoll_chaos::screen::Screen;
 use tokio::signal::unix::{SignalKind, signal};

@@ -4,13 +4,15 @@ mod kafka;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use plimsoll_client::{Acks, Client, Delivery, Outcome, Producer, ProducerEvent, Record, StartAt, TopicId};
+use plimsoll_client::{
+    Acks, Client, ConsumedRecord, Delivery, Outcome, Producer, ProducerEvent, Record, StartAt, TopicId,
+};
 use plimsoll_history::{Answer, Event, History, Payload, Promise};
 use plimsoll_host::{Host, Task, percentile};
 use plimsoll_proto::ids::PartitionId;
@@ -21,8 +23,12 @@ use tokio::sync::{broadcast, mpsc};
 
 pub use kafka::{Library, kafka_reader};
 
+use crate::flights::Flight;
+
 /// Time limit for the delivery of a record.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// Pause between two rounds of sending.
+const TICK: Duration = Duration::from_millis(10);
 
 /// The settings of one producer.
 #[derive(Clone, Debug)]
@@ -43,6 +49,8 @@ pub struct LoadSpec {
     pub idempotent: bool,
     /// True if records have keys. The keys then choose the partition.
     pub keyed: bool,
+    /// Records to send once, in place of made-up ones. The SDK chooses their partitions.
+    pub flights: Option<Arc<Vec<Flight>>>,
 }
 
 impl LoadSpec {
@@ -57,7 +65,21 @@ impl LoadSpec {
             acks: Acks::All,
             idempotent: true,
             keyed: false,
+            flights: None,
         }
+    }
+
+    /// The record with this number. `None` after the last one.
+    fn record(&self, number: u64, partitions: &[u32]) -> Option<Record> {
+        if let Some(flights) = &self.flights {
+            let flight = flights.get(saturate::<usize>(number))?;
+            return Some(Record::new(flight.value.clone()).key(flight.key.clone()));
+        }
+        let turn = saturate::<usize>(number) % partitions.len().max(1);
+        // One key for each partition. So the order within a key is the order within the partition.
+        let key = self.keyed.then(|| Bytes::from(format!("key-{turn}")));
+        let record = Record { key, ..Record::new(value_of(self.id, number, self.record_bytes)) };
+        Some(record.partition(partitions.get(turn).copied().unwrap_or(0)))
     }
 }
 
@@ -98,8 +120,12 @@ pub struct Log {
     pub latencies: Vec<(Duration, Duration)>,
     /// Number of records that failed, and the first error.
     pub failed: (u64, Option<String>),
-    /// The first refusal with the reason `DISK_FULL`.
-    pub disk_full: Option<ErrorDetail>,
+    /// The first refusal with the reason `DISK_FULL`, and its time.
+    pub disk_full: Option<(Duration, ErrorDetail)>,
+    /// Number of batches that went to another leader.
+    pub rerouted: u64,
+    /// Number of events that came too fast to be noted.
+    pub missed: u64,
 }
 
 impl Log {
@@ -107,6 +133,13 @@ impl Log {
     pub fn p99(&self, sent: Range<Duration>) -> Option<Duration> {
         let within = self.latencies.iter().filter(|(at, _)| sent.contains(at));
         percentile(&within.map(|(_, took)| *took).collect::<Vec<_>>(), 99)
+    }
+
+    /// Longest time between two acknowledgements. Leaves out gaps that overlap `except`.
+    pub fn longest_stall(&self, except: &Range<Duration>) -> Option<Duration> {
+        let gaps = self.acks.windows(2).map(|pair| (pair[0].at, pair[1].at));
+        let outside = gaps.filter(|(from, to)| *from >= except.end || *to <= except.start);
+        outside.map(|(from, to)| to.saturating_sub(from)).max()
     }
 
     /// Number of refusals at or after `from`. NOT_LEADER does not count, because leaders also move while all is well.
@@ -148,6 +181,7 @@ struct State {
     acks: Acks,
     topic_id: TopicId,
     evidence: Arc<Evidence>,
+    rate_per_s: AtomicU32,
     stop: AtomicBool,
     finished: AtomicBool,
     sent: AtomicU64,
@@ -174,7 +208,7 @@ impl Load {
             .idempotent(spec.idempotent);
         let producer = producer.build().await.with_context(|| format!("a producer of {}", spec.topic))?;
         let topic_id = client.topic_id(&spec.topic).context("a topic that has a producer")?;
-        let state = Arc::new(State::new(host, spec.acks, topic_id, evidence));
+        let state = Arc::new(State::new(host, &spec, topic_id, evidence));
         let (deliveries, answered) = mpsc::channel(100_000);
         let events = producer.events();
         let tasks = vec![
@@ -188,6 +222,27 @@ impl Load {
     /// Returns the settings.
     pub fn spec(&self) -> &LoadSpec {
         &self.spec
+    }
+
+    /// Changes the number of records per second.
+    pub fn set_rate(&self, rate_per_s: u32) {
+        self.state.rate_per_s.store(rate_per_s, Ordering::Relaxed);
+    }
+
+    /// Slows the producer down to `rate_per_s` once it has sent this many records. Dropping the task cancels that.
+    pub fn slow_down_after(&self, sent: u64, rate_per_s: u32) -> Task {
+        let state = Arc::clone(&self.state);
+        self.state.host.tasks.spawn("load-brake", async move {
+            while state.sent.load(Ordering::Relaxed) < sent {
+                state.host.clock.sleep(TICK).await;
+            }
+            state.rate_per_s.fetch_min(rate_per_s, Ordering::Relaxed);
+        })
+    }
+
+    /// The next `DISK_FULL` counts as the first one.
+    pub fn forget_disk_full(&self) {
+        self.state.log.lock().ignore_poison().disk_full = None;
     }
 
     /// Stops sending new records.
@@ -226,12 +281,13 @@ impl Load {
 }
 
 impl State {
-    fn new(host: &Host, acks: Acks, topic_id: TopicId, evidence: &Arc<Evidence>) -> Self {
+    fn new(host: &Host, spec: &LoadSpec, topic_id: TopicId, evidence: &Arc<Evidence>) -> Self {
         Self {
             host: host.clone(),
-            acks,
+            acks: spec.acks,
             topic_id,
             evidence: Arc::clone(evidence),
+            rate_per_s: AtomicU32::new(spec.rate_per_s),
             stop: AtomicBool::new(false),
             finished: AtomicBool::new(false),
             sent: AtomicU64::new(0),
@@ -246,39 +302,41 @@ impl State {
         spec: LoadSpec,
         deliveries: mpsc::Sender<(Payload, Duration, Delivery)>,
     ) {
-        const TICK: Duration = Duration::from_millis(10);
         let partitions = match spec.partitions.is_empty() {
             true => (0..producer.partitions()).collect(),
             false => spec.partitions.clone(),
         };
-        let count = u64::try_from(partitions.len()).unwrap_or(1).max(1);
         let began = self.host.clock.now();
         let mut number = 0u64;
         let mut due = 0.0;
         let mut last = began;
-        while !self.stop.load(Ordering::Acquire) {
+        'sending: while !self.stop.load(Ordering::Acquire) {
             self.host.clock.sleep(TICK).await;
             let now = self.host.clock.now();
-            let rate = f64::from(spec.rate_per_s);
+            let rate = f64::from(self.rate_per_s.load(Ordering::Relaxed));
             // After a wait, the producer does not send all missed records in one burst.
             due = (due + rate * now.saturating_sub(last).as_secs_f64()).min(rate.mul_add(0.2, 1.0));
             last = now;
             while due >= 1.0 && !self.stop.load(Ordering::Acquire) {
                 due -= 1.0;
-                let value = value_of(spec.id, number, spec.record_bytes);
-                // One key for each partition. So the order within a key is the order within the partition.
-                let key = spec.keyed.then(|| Bytes::from(format!("key-{}", number % count)));
-                let payload = Payload::of(key.as_deref(), Some(&value));
-                let turn = usize::try_from(number % count).unwrap_or(0);
-                let partition = partitions.get(turn).copied().unwrap_or(0);
+                let Some(record) = spec.record(number, &partitions) else { break 'sending };
                 number += 1;
-                let whole = self.partition(partition);
-                let record = Record { key, ..Record::new(value) };
-                // Record the event before the send, because the acknowledgement may come before this task runs
-                // again.
-                self.evidence.record(Event::Sent { producer: spec.id, partition: whole, payload });
-                match producer.send(record.partition(partition)).await {
+                let payload = Payload::of(record.key.as_deref(), record.value.as_deref());
+                let note_sent = |index| {
+                    self.evidence.record(Event::Sent {
+                        producer: spec.id,
+                        partition: self.partition(index),
+                        payload,
+                    });
+                };
+                // If possible, record the event before the send, because a consumer may get the record before this task
+                // runs again.
+                let chosen = record.partition.inspect(|index| note_sent(*index));
+                match producer.send(record).await {
                     Ok(delivery) => {
+                        if chosen.is_none() {
+                            note_sent(delivery.partition());
+                        }
                         self.sent.fetch_add(1, Ordering::Relaxed);
                         let sent = self.host.clock.now();
                         if deliveries.send((payload, sent, delivery)).await.is_err() {
@@ -286,8 +344,13 @@ impl State {
                         }
                     }
                     Err(error) => {
-                        let answer = Answer::Refused;
-                        self.evidence.record(Event::Answered { partition: whole, payload, answer });
+                        if let Some(partition) = chosen.map(|index| self.partition(index)) {
+                            self.evidence.record(Event::Answered {
+                                partition,
+                                payload,
+                                answer: Answer::Refused,
+                            });
+                        }
                         self.failed(&error.to_string());
                     }
                 }
@@ -342,7 +405,10 @@ impl State {
         loop {
             let event = match events.recv().await {
                 Ok(event) => event,
-                Err(broadcast::error::RecvError::Lagged(_)) => continue,
+                Err(broadcast::error::RecvError::Lagged(missed)) => {
+                    self.log.lock().ignore_poison().missed += missed;
+                    continue;
+                }
                 Err(broadcast::error::RecvError::Closed) => return,
             };
             let at = self.host.clock.now();
@@ -366,12 +432,12 @@ impl State {
                         budget: PATIENCE,
                     });
                     if refusal.reason() == Reason::DiskFull && log.disk_full.is_none() {
-                        log.disk_full = Some(refusal.detail().clone());
+                        log.disk_full = Some((at, refusal.detail().clone()));
                     }
                     log.refused.push(Refused { at, partition, spu: spu.0, reason: refusal.reason(), after });
                 }
-                ProducerEvent::Rerouted { .. }
-                | ProducerEvent::LeaderChanged { .. }
+                ProducerEvent::Rerouted { .. } => log.rerouted += 1,
+                ProducerEvent::LeaderChanged { .. }
                 | ProducerEvent::ConnectionLost { .. }
                 | ProducerEvent::Failed { .. } => {}
             }
@@ -404,7 +470,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Starts to read, at most one record every `pause`.
+    /// Starts to read, at most one record every `pause`. `look` gets each record.
     pub fn start(
         host: &Host,
         client: &Client,
@@ -412,6 +478,7 @@ impl Reader {
         topic: &str,
         id: u64,
         pause: Option<Duration>,
+        mut look: impl FnMut(&ConsumedRecord) + Send + 'static,
     ) -> anyhow::Result<Self> {
         let topic_id = client.topic_id(topic).context("a topic to read")?;
         let read = Arc::new(Mutex::new(BTreeMap::new()));
@@ -432,6 +499,7 @@ impl Reader {
                     let partition = PartitionId { topic_id, index: record.partition };
                     let payload = Payload::of(record.key.as_deref(), record.value.as_deref());
                     evidence.record(Event::Read { consumer: id, partition, offset: record.offset, payload });
+                    look(&record);
                     counted.lock().ignore_poison().insert(record.partition, record.offset.get() + 1);
                     if let Some(pause) = pause {
                         clock.sleep(pause).await;
@@ -474,6 +542,16 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_longest_stall_leaves_out_one_span() {
+        let ms = Duration::from_millis;
+        let ack = |at| Ack { at: ms(at), partition: 0, spu: 1 };
+        let log = Log { acks: [0, 10, 400, 410, 5_000, 5_010].map(ack).to_vec(), ..Log::default() };
+        assert_eq!(log.longest_stall(&(ms(0)..ms(0))), Some(ms(4_590)));
+        assert_eq!(log.longest_stall(&(ms(500)..ms(5_000))), Some(ms(390)));
+        assert_eq!(log.longest_stall(&(ms(0)..ms(6_000))), None);
+    }
 
     #[test]
     fn only_a_batch_behind_records_that_one_leader_acknowledged_may_fail() {

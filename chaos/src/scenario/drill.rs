@@ -240,7 +240,7 @@ impl<'a> Drill<'a> {
         }
         let spec = LoadSpec { id: 1, ..LoadSpec::new(&self.topic, self.order.rate_per_s, RECORD_BYTES) };
         let load = Load::start(&self.host, &self.client, &self.evidence, spec).await?;
-        let reader = Reader::start(&self.host, &self.client, &self.evidence, &self.topic, 1, None)?;
+        let reader = Reader::start(&self.host, &self.client, &self.evidence, &self.topic, 1, None, |_| {})?;
         self.recorder.add_load(&load);
         self.recorder.add_reader(&reader);
         let flowing = self.until(|| load.acked() > 200 && reader.read() > 200).await;

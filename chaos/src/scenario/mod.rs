@@ -9,6 +9,7 @@ mod certificates;
 mod compaction;
 mod controllers;
 mod damage;
+pub mod demo;
 mod drill;
 mod failures;
 mod full_start;
@@ -192,7 +193,7 @@ impl Scenario {
             Ok(rig) => rig,
             Err(error) => return Outcome::failed(self.name, format!("{error:#}")),
         };
-        match Run::start(show, rig, self).await {
+        match Run::start(show, rig, self.name, &self.topology(show.seed)).await {
             Err(error) => match Missing::of(&error) {
                 Some(missing) => Outcome::skipped(self.name, &missing),
                 None => Outcome::failed(self.name, format!("{error:#}")),

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use plimsoll_client::Client;
+use plimsoll_client::{Client, MetadataImage};
 use plimsoll_host::{Host, Task};
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::numbers::{millis, saturate};
-use plimsoll_proto::v1::{ClusterEvent, TopicInfo, VolumeFacts};
+use plimsoll_proto::v1::{ClusterEvent, DiskLevel, TopicInfo, VolumeFacts};
 
 use super::run::TOPIC;
 use super::timeline::{Moment, Sample, Timeline, Volume};
 use crate::rig::{Disk, share};
-use crate::screen::{Screen, gauge};
+use crate::screen::{Colour, Screen, gauge, mib};
 use crate::workload::{Load, Reader};
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -90,7 +90,6 @@ struct State {
     full_since: Option<Duration>,
     samples: Vec<Sample>,
     story: Vec<Moment>,
-    phase: String,
 }
 
 impl Recorder {
@@ -107,7 +106,7 @@ impl Recorder {
             screen: Arc::clone(screen),
             name: name.to_owned(),
             began: host.clock.now(),
-            state: Mutex::new(State { volumes, phase: "starting".to_owned(), ..State::default() }),
+            state: Mutex::new(State { volumes, ..State::default() }),
         });
         let tasks = vec![
             host.tasks.spawn("recorder-facts", Arc::clone(&shared).ask()),
@@ -128,11 +127,10 @@ impl Recorder {
         self.shared.state().volumes.extend(disks.iter().map(|disk| Watched::disk(spu, disk)));
     }
 
-    /// Records a step of the scenario and shows it.
+    /// Records a step of the scenario for the report.
     pub(super) fn say(&self, text: &str) {
         let ms = self.shared.ms(self.shared.host.clock.now());
         let mut state = self.shared.state();
-        state.phase = text.to_owned();
         state.story.push(Moment { ms, who: String::new(), what: text.to_owned() });
     }
 
@@ -277,14 +275,7 @@ impl Shared {
                     ],
                 ));
             }
-            lines.push(format!(
-                "  spu {} {:<10} {} {:>5.1} % free  {}",
-                watched.spu,
-                watched.name,
-                gauge(capacity.saturating_sub(free), 0, capacity, 30),
-                share(free, capacity) * 100.0,
-                facts.map_or("", |facts| level_name(facts.level))
-            ));
+            lines.push(self.panel_line(&image, watched, facts, free, capacity));
         }
         state.marks.extend(marks);
         let spus = state.volumes.iter().map(|watched| watched.spu).max().unwrap_or(0);
@@ -293,22 +284,54 @@ impl Shared {
             saturate::<u32>(partitions.filter(|partition| partition.leader == spu).count())
         };
         sample.leaders = (1..=spus).map(led).collect();
-        let head = format!(
-            "  {}: {}   acked {}  refused {}  read {}",
-            self.name, state.phase, sample.acked, sample.refused, sample.read
-        );
+        let controller =
+            image.controller_leader.as_ref().map_or_else(|| "none".to_owned(), |(id, _)| id.to_string());
+        lines.push(format!(
+            "  {}: acked {}  refused {}  read {}  controller {controller}  # own x foreign . free",
+            self.name, sample.acked, sample.refused, sample.read
+        ));
         if state.samples.len() < SAMPLES_MAX {
             state.samples.push(sample);
         }
         drop(state);
-        lines.insert(0, head);
         self.screen.panel(&lines);
+    }
+
+    fn panel_line(
+        &self,
+        image: &MetadataImage,
+        watched: &Watched,
+        facts: Option<&VolumeFacts>,
+        free: u64,
+        capacity: u64,
+    ) -> String {
+        // The text beside the gauge needs about this many columns.
+        let cells = self.screen.columns().saturating_sub(68).clamp(10, 40);
+        let level = facts.map_or(DiskLevel::Unspecified, VolumeFacts::level);
+        let colour = match level {
+            DiskLevel::Normal => Colour::Green,
+            DiskLevel::Reclaim | DiskLevel::Throttle => Colour::Yellow,
+            DiskLevel::ReadOnly | DiskLevel::Failed => Colour::Red,
+            DiskLevel::Unspecified => Colour::Dim,
+        };
+        let taken = capacity.saturating_sub(free);
+        let own = facts.map_or(taken, |facts| facts.used_bytes.min(taken));
+        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+        let leads = partitions.clone().filter(|partition| partition.leader == watched.spu).count();
+        let in_sync = partitions.filter(|partition| partition.in_sync.contains(&watched.spu)).count();
+        format!(
+            "  spu {} {:<10} {} {:>9} free {:<9} leads {leads} in sync {in_sync}",
+            watched.spu,
+            watched.name,
+            self.screen.paint(colour, &gauge(own, taken - own, capacity, cells)),
+            mib(free),
+            level_name(level.into()),
+        )
     }
 }
 
 /// Name of the level, for people.
 pub(super) fn level_name(level: i32) -> &'static str {
-    use plimsoll_proto::v1::DiskLevel;
     match DiskLevel::try_from(level).unwrap_or(DiskLevel::Unspecified) {
         DiskLevel::Unspecified => "",
         DiskLevel::Normal => "Normal",

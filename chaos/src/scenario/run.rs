@@ -19,10 +19,9 @@ use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::numbers::{millis, saturate};
 use plimsoll_proto::v1::{self, VolumeFacts};
 
-use super::Scenario;
 use super::recorder::{Recorder, Watched};
 use super::report::Outcome;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Topology};
 use crate::filler::{Fill, Filler};
 use crate::log_tail::LogTail;
 use crate::rig::{Disk, DiskKind, Rig, VolumeSpec};
@@ -77,20 +76,25 @@ pub struct Run {
     outcome: Outcome,
     recorder: Recorder,
     health: witnessed::HealthLog,
-    screen: Arc<Screen>,
+    pub(super) screen: Arc<Screen>,
 }
 
 impl Run {
-    pub(super) async fn start(show: &Show, rig: Rig, scenario: &Scenario) -> anyhow::Result<Self> {
+    pub(super) async fn start(
+        show: &Show,
+        rig: Rig,
+        name: &'static str,
+        topology: &Topology,
+    ) -> anyhow::Result<Self> {
         let host = show.host.clone();
-        let mut cluster = Cluster::start(rig, &scenario.topology(show.seed))?;
+        let mut cluster = Cluster::start(rig, topology)?;
         let client = cluster.connect(&host).await?;
         let logs = cluster.spu_logs().iter().map(|path| LogTail::new(path)).collect();
         let volumes = cluster
             .spu_ids()
             .flat_map(|spu| cluster.disks(spu).iter().map(move |disk| Watched::disk(spu, disk)))
             .collect();
-        let recorder = Recorder::start(&host, &client, &show.screen, scenario.name, volumes);
+        let recorder = Recorder::start(&host, &client, &show.screen, name, volumes);
         Ok(Self {
             health: witnessed::HealthLog::start(&host, &client),
             host,
@@ -110,7 +114,7 @@ impl Run {
             probed: Vec::new(),
             times_max: show.times_max,
             applied_before: 0,
-            outcome: Outcome { seed: show.seed, ..Outcome::new(scenario.name) },
+            outcome: Outcome { seed: show.seed, ..Outcome::new(name) },
             recorder,
             screen: Arc::clone(&show.screen),
         })
@@ -167,6 +171,11 @@ impl Run {
     /// Records that all producers got acknowledged.
     pub(super) fn acked(&self) -> u64 {
         self.loads.iter().map(Load::acked).sum()
+    }
+
+    /// The reason why a consumer ended too early, if one did.
+    pub(super) fn reader_failed(&self) -> Option<String> {
+        self.readers.iter().find_map(Reader::failed)
     }
 
     /// Records read by the consumer of the judged topic.
@@ -390,15 +399,27 @@ impl Run {
         }
     }
 
+    /// The node and the log lines of the episode that has most of them.
+    pub(super) fn noisiest_episode(&self) -> Option<(u32, Vec<String>)> {
+        let episodes = self.episodes.iter().map(|(spu, from, to)| (*spu, self.logged(*spu, *from, *to)));
+        episodes.max_by_key(|(_, lines)| lines.len())
+    }
+
     fn log_lines(&self, spu: u32, from: Duration, to: Duration) -> u64 {
-        let at = usize::try_from(spu).unwrap_or(0).saturating_sub(1);
+        saturate::<u64>(self.logged(spu, from, to).len())
+    }
+
+    fn logged(&self, spu: u32, from: Duration, to: Duration) -> Vec<String> {
         let logs = self.logs.lock().ignore_poison();
-        let lines = logs.get(at).map_or(0, |log| log.between(from, to).count());
-        saturate::<u64>(lines)
+        let lines = logs
+            .get(saturate::<usize>(spu).saturating_sub(1))
+            .into_iter()
+            .flat_map(|log| log.between(from, to));
+        lines.map(|line| line.text.clone()).collect()
     }
 }
 
 pub(super) use healed::Whole;
-pub(super) use workloads::records_in;
+pub(super) use workloads::{RECORD_BYTES, records_in};
 
 pub(super) use figures::of_requests_to_full_disks;

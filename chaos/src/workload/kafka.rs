@@ -98,7 +98,7 @@ impl Load {
             .spawn()
             .with_context(|| format!("start {}", library.name()))?;
         let output = process.stdout.take().context("the output of a process that was started with a pipe")?;
-        let state = Arc::new(State::new(host, spec.acks, topic_id, evidence));
+        let state = Arc::new(State::new(host, &spec, topic_id, evidence));
         let task = host.tasks.spawn("kafka-load", Arc::clone(&state).listen(spec.clone(), process, output));
         Ok(Self { spec, state, _tasks: vec![task] })
     }

@@ -4,15 +4,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use plimsoll_client::Acks;
+use plimsoll_client::{Acks, ConsumedRecord};
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::numbers::saturate;
 
 use super::super::Scenario;
 use super::super::report::Outcome;
 use super::super::timeline::{Moment, Timeline};
+use super::Run;
 use super::healed::Whole;
-use super::{Run, TOPIC};
 use crate::copies;
 use crate::rig::Missing;
 use crate::workload::Load;
@@ -38,7 +38,7 @@ impl Run {
             Err(error) => self.outcome.reasons.push(format!("{error:#}")),
         }
         self.say("reading everything back");
-        if let Err(error) = self.read_back().await {
+        if let Err(error) = self.read_back(|_, _| {}).await {
             self.outcome.reasons.push(format!("reading back: {error:#}"));
         }
         if let Err(error) = self.check_refusals_were_named() {
@@ -76,6 +76,16 @@ impl Run {
         self.outcome
     }
 
+    /// Stops all workloads, reads every copy, and returns the broken promises. `look` gets each record with its node.
+    pub(in crate::scenario) async fn check_records(
+        &mut self,
+        look: impl FnMut(u32, &ConsumedRecord),
+    ) -> anyhow::Result<Vec<String>> {
+        self.read_back(look).await?;
+        self.evidence.with(|history| self.outcome.check(history));
+        Ok(std::mem::take(&mut self.outcome.reasons))
+    }
+
     /// The events from all sources, in order of time.
     async fn timeline(&self) -> Timeline {
         let mut timeline = self.recorder.timeline();
@@ -91,7 +101,7 @@ impl Run {
         timeline
     }
 
-    fn keep_logs(&self) {
+    pub(in crate::scenario) fn keep_logs(&self) {
         let base = self.cluster.root().parent().unwrap_or(Path::new("/tmp"));
         let kept = base.join(format!("failed-{}", self.outcome.scenario));
         drop(std::fs::remove_dir_all(&kept));
@@ -100,7 +110,7 @@ impl Run {
         }
     }
 
-    async fn read_back(&mut self) -> anyhow::Result<()> {
+    async fn read_back(&mut self, mut look: impl FnMut(u32, &ConsumedRecord)) -> anyhow::Result<()> {
         const LIMIT: Duration = Duration::from_secs(40);
         self.loads.iter().for_each(Load::stop);
         if self.until(LIMIT, |run| run.loads.iter().all(Load::finished)).await.is_none() {
@@ -115,10 +125,11 @@ impl Run {
         }
         for topic in self.topics.clone() {
             let excused = |spu| self.excused.contains_key(&spu);
-            let holding = copies::hold(&self.host, &self.client, &self.evidence, &topic, excused);
+            let holding =
+                copies::hold_and_show(&self.host, &self.client, &self.evidence, &topic, excused, &mut look);
             holding.await.with_context(|| topic.clone())?;
         }
-        let promised = |load: &&Load| load.spec().topic == TOPIC && load.spec().acks == Acks::All;
+        let promised = |load: &&Load| self.is_judged(&load.spec().topic) && load.spec().acks == Acks::All;
         let acked: u64 = self.loads.iter().filter(promised).map(Load::acked).sum();
         if self.until(LIMIT, |run| run.read() >= acked).await.is_none() {
             bail!("the consumer has read {} of {acked}: {:?}", self.read(), self.readers[0].failed());

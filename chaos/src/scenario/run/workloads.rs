@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use plimsoll_client::{Client, MetadataImage, OnPressure, TopicConfig};
+use plimsoll_client::{Client, ConsumedRecord, MetadataImage, OnPressure, TopicConfig};
 use plimsoll_history::Event;
 use plimsoll_proto::ids::Offset;
 
@@ -14,7 +14,7 @@ use crate::copies;
 use crate::workload::{Evidence, Library, Load, LoadSpec, Reader};
 
 /// Size of the records in topics that are not judged.
-const RECORD_BYTES: u64 = 16 << 10;
+pub(in crate::scenario) const RECORD_BYTES: u64 = 16 << 10;
 
 /// Number of such records in `bytes`.
 pub(in crate::scenario) fn records_in(bytes: u64) -> u64 {
@@ -24,8 +24,17 @@ pub(in crate::scenario) fn records_in(bytes: u64) -> u64 {
 impl Run {
     /// Creates the judged topic: three replicas, `min_in_sync` 2, and no deletion under pressure.
     pub(in crate::scenario) async fn topic_of(&mut self, config: TopicConfig) -> anyhow::Result<()> {
-        self.plain_topic(TOPIC, config).await?;
-        self.topics.push(TOPIC.to_owned());
+        self.judged_topic(TOPIC, config).await
+    }
+
+    /// As [`Run::topic_of`], with another name.
+    pub(in crate::scenario) async fn judged_topic(
+        &mut self,
+        name: &str,
+        config: TopicConfig,
+    ) -> anyhow::Result<()> {
+        self.plain_topic(name, config).await?;
+        self.topics.push(name.to_owned());
         Ok(())
     }
 
@@ -94,18 +103,30 @@ impl Run {
         Ok(())
     }
 
-    /// Records of other topics are not judged.
-    fn evidence_of(&self, topic: &String) -> Arc<Evidence> {
-        if self.topics.contains(topic) { Arc::clone(&self.evidence) } else { Arc::default() }
+    pub(super) fn is_judged(&self, topic: &str) -> bool {
+        self.topics.iter().any(|judged| judged == topic)
+    }
+
+    fn evidence_of(&self, topic: &str) -> Arc<Evidence> {
+        if self.is_judged(topic) { Arc::clone(&self.evidence) } else { Arc::default() }
     }
 
     /// Starts a consumer that runs until the end.
     pub(in crate::scenario) fn reader(&mut self, topic: &str, pause: Option<Duration>) -> anyhow::Result<()> {
+        self.reader_with(topic, pause, |_| {})
+    }
+
+    /// As [`Run::reader`]. `look` gets each record.
+    pub(in crate::scenario) fn reader_with(
+        &mut self,
+        topic: &str,
+        pause: Option<Duration>,
+        look: impl FnMut(&ConsumedRecord) + Send + 'static,
+    ) -> anyhow::Result<()> {
         let id = u64::try_from(self.readers.len())? + 1;
-        // Records of other topics are not judged.
-        let evidence = if topic == TOPIC { Arc::clone(&self.evidence) } else { Arc::default() };
-        let reader = Reader::start(&self.host, &self.client, &evidence, topic, id, pause)?;
-        if topic == TOPIC {
+        let reader =
+            Reader::start(&self.host, &self.client, &self.evidence_of(topic), topic, id, pause, look)?;
+        if self.is_judged(topic) {
             self.recorder.add_reader(&reader);
         }
         self.readers.push(reader);

@@ -10,11 +10,11 @@ use tokio::sync::oneshot;
 
 use super::NODES;
 use super::Story;
-use super::act_normal::SCRATCH_RECORD_BYTES;
 use super::refusal_probe::{First, RefusalProbe, in_full};
-use super::volumes::{leaderships, led_by, volume_state};
+use super::volumes::{leaderships, volume_state};
 use crate::filler::{Fill, Filler};
 use crate::rig::Space;
+use crate::scenario::run::RECORD_BYTES;
 use crate::screen::mib;
 use crate::{copies, hammer};
 
@@ -44,31 +44,32 @@ pub(super) struct FullDisk {
 impl Story {
     /// Act 2.
     pub(super) async fn act_one_full(&mut self) -> anyhow::Result<FullDisk> {
-        self.board.screen.heading("Act 2: a foreign program fills the disk of one SPU, to the last byte");
-        let image = self.board.client.metadata();
+        self.run.screen.heading("Act 2: a foreign program fills the disk of one SPU, to the last byte");
+        let image = self.run.client.metadata();
         let spu = (1..=NODES)
             .max_by_key(|id| {
-                (led_by(&image, "flights", *id).len().min(1), led_by(&image, "scratch", *id).len())
+                (self.run.led_by("flights", *id).len().min(1), self.run.led_by("scratch", *id).len())
             })
             .context("three nodes")?;
         let led = leaderships(&image, spu);
-        let moved: BTreeSet<u32> = led_by(&image, "flights", spu).into_iter().collect();
+        let moved: BTreeSet<u32> = self.run.led_by("flights", spu).into_iter().collect();
         if moved.is_empty() {
             bail!("spu {spu} leads no partition of flights: {:?}", image.topic_by_name("flights"));
         }
-        let index_before = self.applied_index().await?;
+        let index_before = self.run.applied().await?;
         let target =
-            hammer::to_leader(&self.board.client, "flights", *moved.first().context("a moved partition")?)?;
-        let probe = RefusalProbe::start(&self.host, self.probe_target(spu).unwrap_or_else(|| target.clone()));
+            hammer::to_leader(&self.run.client, "flights", *moved.first().context("a moved partition")?)?;
+        let probe =
+            RefusalProbe::start(&self.run.host, self.probe_target(spu).unwrap_or_else(|| target.clone()));
 
         let from = self.now();
-        let mut filler = Filler::create(self.cluster.disk(spu))?;
-        let before = self.space(spu)?;
-        let mark = self.read_only_mark(spu, &before);
-        let fill = self.fill(spu, &mut filler, mark).await?;
+        self.replay().forget_disk_full();
+        let mut filler = Filler::create(self.run.cluster.disk(spu))?;
+        let mark = self.read_only_mark(spu).await?;
+        let fill = self.fill(&mut filler, mark).await?;
         self.note_full(spu, &fill, mark);
 
-        let first = self.first_refusal(&probe, from).await?;
+        let first = self.first_refusal(&probe).await?;
         let began = fill.began().context("the disk never became full")?;
         let detect = first.at.saturating_sub(began);
         self.figures.detect_ms = self.figures.detect_ms.max(Some(millis(detect)));
@@ -76,16 +77,16 @@ impl Story {
             "first typed refusal {} ms after the mark was crossed. As a plain client gets it:",
             detect.as_millis()
         ));
-        self.board.screen.detail(&in_full(&first.detail));
+        self.run.screen.detail(&in_full(&first.detail));
 
         let trimmed: u64 = self.scratch_starts(spu).await?.into_iter().sum();
         self.say(&format!(
             "before it refused records, spu {spu} deleted what the retention of scratch allows: {trimmed} records, {}",
-            mib(trimmed.saturating_mul(SCRATCH_RECORD_BYTES))
+            mib(trimmed.saturating_mul(RECORD_BYTES))
         ));
 
         // From now on the foreign writer takes every byte that becomes free.
-        let clock = self.host.clock.clone();
+        let clock = self.run.host.clock.clone();
         let hold = hold_full(&clock, &mut filler);
         let scenes = self.while_full(spu, &moved, &first, target, index_before);
         tokio::select! {
@@ -98,11 +99,8 @@ impl Story {
         Ok(FullDisk { spu, filler, led, from })
     }
 
-    /// Fills the disk of `spu` and updates its gauge.
-    pub(super) async fn fill(&self, spu: u32, filler: &mut Filler, mark: u64) -> anyhow::Result<Fill> {
-        let fill = filler.fill(&self.host.clock, FILL_BYTES_PER_S, mark, FILL_SETTLED).await?;
-        self.board.set_foreign(spu, filler.taken_bytes());
-        Ok(fill)
+    pub(super) async fn fill(&self, filler: &mut Filler, mark: u64) -> anyhow::Result<Fill> {
+        filler.fill(&self.run.host.clock, FILL_BYTES_PER_S, mark, FILL_SETTLED).await
     }
 
     /// Reports how full the disk is. If it is not below its mark, the run fails.
@@ -122,29 +120,24 @@ impl Story {
     async fn scratch_starts(&self, spu: u32) -> anyhow::Result<Vec<u64>> {
         let mut starts = Vec::new();
         for partition in 0..3 {
-            starts.push(copies::offsets(&self.board.client, spu, "scratch", partition).await?.log_start);
+            starts.push(copies::offsets(&self.run.client, spu, "scratch", partition).await?.log_start);
         }
         Ok(starts)
     }
 
     /// A partition of `scratch` that `spu` leads. Records of a probe do no harm there.
     pub(super) fn probe_target(&self, spu: u32) -> Option<RawProducer> {
-        let partition = *led_by(&self.board.client.metadata(), "scratch", spu).first()?;
-        hammer::to_leader(&self.board.client, "scratch", partition).ok()
+        let partition = *self.run.led_by("scratch", spu).first()?;
+        hammer::to_leader(&self.run.client, "scratch", partition).ok()
     }
 
-    /// The first refusal because of a full disk that any client got at or after `from`.
-    async fn first_refusal(&self, probe: &RefusalProbe, from: Duration) -> anyhow::Result<First> {
-        let board = &self.board;
-        let of_replay = || {
-            let first = board.replay.with_log(|log| log.first_disk_full(from).cloned());
-            first.map(|refused| First { at: refused.at, detail: refused.refusal.detail().clone() })
-        };
-        let first = || match (probe.first(), of_replay()) {
+    /// The first refusal because of a full disk that any client got.
+    async fn first_refusal(&self, probe: &RefusalProbe) -> anyhow::Result<First> {
+        let first = || match (probe.first(), self.replay_refused()) {
             (Some(a), Some(b)) => Some(if a.at <= b.at { a } else { b }),
             (a, b) => a.or(b),
         };
-        board.until(WAIT, || first().is_some()).await;
+        self.run.until(WAIT, |_| first().is_some()).await;
         first().with_context(|| {
             format!(
                 "no DISK_FULL within {} s of the fill; answers so far: {:?}",
@@ -152,6 +145,11 @@ impl Story {
                 probe.told()
             )
         })
+    }
+
+    /// The first `DISK_FULL` that the producer of the flights got in this act.
+    pub(super) fn replay_refused(&self) -> Option<First> {
+        self.replay().with_log(|log| log.disk_full.clone()).map(|(at, detail)| First { at, detail })
     }
 
     /// The part of the act in which the disk stays full.
@@ -164,7 +162,7 @@ impl Story {
         index_before: u64,
     ) -> anyhow::Result<()> {
         let (done, hammered) = oneshot::channel();
-        let _hammer = self.host.tasks.spawn("hammer", async move {
+        let _hammer = self.run.host.tasks.spawn("hammer", async move {
             drop(done.send(collect_refusals(target.window(HAMMER_WINDOW)).await));
         });
         self.rerouted(spu, moved, first.at).await?;
@@ -184,9 +182,9 @@ impl Story {
         self.count_refusals(&told);
         self.one_transition(spu, index_before).await?;
         self.restart_at_zero(spu, moved).await?;
-        let before = self.board.with_audit(|audit| audit.read);
-        self.host.clock.sleep(FULL_LASTS).await;
-        let read = self.board.with_audit(|audit| audit.read);
+        let before = self.read();
+        self.run.host.clock.sleep(FULL_LASTS).await;
+        let read = self.read();
         self.say(&format!(
             "{} s later the disk is still full; meanwhile the consumer has read {} more flights",
             FULL_LASTS.as_secs(),
@@ -209,21 +207,16 @@ impl Story {
         moved: &BTreeSet<u32>,
         refused_at: Duration,
     ) -> anyhow::Result<()> {
-        let board = &self.board;
         let last = || {
-            let of = |partition: &u32| {
-                board.replay.with_log(|log| {
-                    log.first_ack(refused_at, |ack| ack.partition == *partition && ack.spu != spu)
-                })
-            };
-            let acks: Vec<_> = moved.iter().filter_map(of).collect();
-            if acks.len() == moved.len() { acks.iter().map(|ack| ack.at).max() } else { None }
+            let of =
+                |index: &u32| self.run.first_ack(refused_at, |ack| ack.partition == *index && ack.spu != spu);
+            moved.iter().map(of).collect::<Option<Vec<_>>>()?.into_iter().max()
         };
-        board.until(WAIT, || last().is_some()).await;
+        self.run.until(WAIT, |_| last().is_some()).await;
         let Some(at) = last() else {
             bail!(
                 "partitions {moved:?} have no acknowledgement from a new leader: {:?}",
-                board.client.metadata().topic_by_name("flights")
+                self.run.client.metadata().topic_by_name("flights")
             );
         };
         let took = at.saturating_sub(refused_at);
@@ -237,13 +230,13 @@ impl Story {
 
     async fn kill_leading_controller(&mut self) -> anyhow::Result<()> {
         let (leader, _) =
-            self.board.client.metadata().controller_leader.clone().context("a leading controller")?;
+            self.run.client.metadata().controller_leader.clone().context("a leading controller")?;
         let id = u32::try_from(leader.0).context("a small id")?;
-        self.cluster.controller(id).kill();
+        self.run.cluster.controller(id).kill();
         let killed = self.now();
         self.say(&format!("kill -9 for the leading controller {id}"));
         let new = self
-            .board
+            .run
             .client
             .wait_metadata(WAIT, |image| {
                 image.controller_leader.as_ref().is_some_and(|(other, _)| *other != leader)
@@ -253,21 +246,18 @@ impl Story {
             bail!("no other controller leads {} s after the kill", WAIT.as_secs());
         }
         let took = self.now().saturating_sub(killed);
-        let now_leads = self.board.client.metadata().controller_leader.clone().map_or(0, |(id, _)| id.0);
+        let now_leads = self.run.client.metadata().controller_leader.clone().map_or(0, |(id, _)| id.0);
         self.say(&format!(
             "controller {now_leads} leads {} ms later; controller {id} is started again",
             took.as_millis()
         ));
-        Ok(self.cluster.controller(id).start()?)
+        Ok(self.run.cluster.controller(id).start()?)
     }
 
     async fn one_transition(&mut self, spu: u32, index_before: u64) -> anyhow::Result<()> {
-        let entries = self.write_offline_entries(spu, index_before).await?;
-        let state = volume_state(&self.board.client.metadata(), spu);
-        self.say(&format!(
-            "{entries} committed write-offline entry; the volume of spu {spu} is {}",
-            super::board::state_name(state)
-        ));
+        let entries = self.run.offline_entries(spu, index_before).await?;
+        let state = volume_state(&self.run.client.metadata(), spu);
+        self.say(&format!("{entries} committed write-offline entry; the volume of spu {spu} is {state:?}"));
         if entries != 1 {
             self.figures
                 .failures
@@ -278,16 +268,16 @@ impl Story {
 
     /// Kills the full node (`kill -9`) and starts it again with no byte free.
     async fn restart_at_zero(&mut self, spu: u32, moved: &BTreeSet<u32>) -> anyhow::Result<()> {
-        self.cluster.spu(spu).kill();
+        self.run.cluster.spu(spu).kill();
         let free = self.space(spu)?.free_bytes;
         let started = self.now();
-        self.cluster.spu(spu).start()?;
+        self.run.cluster.spu(spu).start()?;
         self.say(&format!("kill -9 for spu {spu}, and started again with {free} bytes free"));
         let partition = *moved.first().context("a partition")?;
         let deadline = started + WAIT;
         let mut last = "no attempt".to_owned();
         while self.now() < deadline {
-            self.cluster.check_alive()?;
+            self.run.cluster.check_alive()?;
             match self.read_from(spu, partition).await {
                 Ok(count) if count > 0 => {
                     let took = self.now().saturating_sub(started);
@@ -302,7 +292,7 @@ impl Story {
                 Ok(_) => last = "nothing to read".to_owned(),
                 Err(error) => last = format!("{error:#}"),
             }
-            self.host.clock.sleep(Duration::from_millis(50)).await;
+            self.run.host.clock.sleep(Duration::from_millis(50)).await;
         }
         bail!("spu {spu} serves no reads {} s after its start with {free} bytes free: {last}", WAIT.as_secs())
     }
@@ -311,8 +301,8 @@ impl Story {
     /// to be committed.
     async fn read_from(&self, spu: u32, partition: u32) -> anyhow::Result<usize> {
         let reading = async {
-            let ends = copies::offsets(&self.board.client, spu, "flights", partition).await?;
-            let consumer = self.board.client.consumer("flights").partitions([partition]).replica(SpuId(spu));
+            let ends = copies::offsets(&self.run.client, spu, "flights", partition).await?;
+            let consumer = self.run.client.consumer("flights").partitions([partition]).replica(SpuId(spu));
             let mut consumer = consumer.start(StartAt::Earliest).build().await?;
             let mut count = 0usize;
             let mut next = ends.log_start;
@@ -323,7 +313,8 @@ impl Story {
             }
             anyhow::Ok(count)
         };
-        self.host
+        self.run
+            .host
             .clock
             .timeout(Duration::from_secs(3), reading)
             .await

@@ -81,16 +81,6 @@ impl Audit {
                 Some(format!("partition {} offset {} {what}: {value}", record.partition, record.offset));
         }
     }
-
-    /// True if this flight was read.
-    pub(super) fn has(&self, number: usize) -> bool {
-        self.seen.get(number).copied().unwrap_or(false)
-    }
-
-    /// Offset behind the last record of each partition.
-    pub(super) fn next_offset(&self, partition: u32) -> u64 {
-        self.ends.get(&partition).map_or(0, |end| end.offset + 1)
-    }
 }
 
 #[cfg(test)]

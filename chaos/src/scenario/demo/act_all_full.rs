@@ -18,20 +18,21 @@ const FULL_LASTS: Duration = Duration::from_secs(3);
 impl Story {
     /// Act 4.
     pub(super) async fn act_all_full(&mut self) -> anyhow::Result<()> {
-        self.board.screen.heading("Act 4: all three disks are full");
+        self.run.screen.heading("Act 4: all three disks are full");
         let from = self.now();
-        let index_before = self.applied_index().await?;
+        self.replay().forget_disk_full();
+        let index_before = self.run.applied().await?;
         let mut probes = Vec::new();
         for id in 1..=NODES {
             let target = self.probe_target(id);
-            probes.push((id, target.map(|target| RefusalProbe::start(&self.host, target))));
+            probes.push((id, target.map(|target| RefusalProbe::start(&self.run.host, target))));
         }
         let fillers = self.fill_all().await?;
-        self.all_refused(&mut probes, from, &fillers).await?;
-        self.host.clock.sleep(FULL_LASTS).await;
+        self.all_refused(&mut probes, &fillers).await?;
+        self.run.host.clock.sleep(FULL_LASTS).await;
         self.still_works().await?;
         for id in 1..=NODES {
-            let entries = self.write_offline_entries(id, index_before).await?;
+            let entries = self.run.offline_entries(id, index_before).await?;
             if entries != 1 {
                 self.figures.failures.push(format!(
                     "{entries} write-offline entries for the fill of spu {id} in act 4, not 1"
@@ -43,26 +44,24 @@ impl Story {
             self.count_refusals(&told);
         }
         self.delete_scratch(from).await?;
-        for (id, filler) in (1u32..).zip(fillers) {
+        for filler in fillers {
             filler.filler.remove()?;
-            self.board.set_foreign(id, 0);
         }
         for id in 1..=NODES {
-            self.end_episode(id, from).await;
+            self.end_episode(id, from).await?;
         }
-        Ok(self.cluster.check_alive()?)
+        Ok(self.run.cluster.check_alive()?)
     }
 
     async fn fill_all(&mut self) -> anyhow::Result<Vec<Filled>> {
         let mut fillers = Vec::new();
         for id in 1..=NODES {
-            let mark = self.read_only_mark(id, &self.space(id)?);
-            fillers.push((id, mark, Filler::create(self.cluster.disk(id))?));
+            let mark = self.read_only_mark(id).await?;
+            fillers.push((id, mark, Filler::create(self.run.cluster.disk(id))?));
         }
         let story = &*self;
-        let fills = futures::future::join_all(
-            fillers.iter_mut().map(|(id, mark, filler)| story.fill(*id, filler, *mark)),
-        );
+        let fills =
+            futures::future::join_all(fillers.iter_mut().map(|(_, mark, filler)| story.fill(filler, *mark)));
         let fills = fills.await.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
         let mut filled = Vec::new();
         for ((id, mark, filler), fill) in fillers.into_iter().zip(fills) {
@@ -77,15 +76,12 @@ impl Story {
     async fn all_refused(
         &mut self,
         probes: &mut [(u32, Option<RefusalProbe>)],
-        from: Duration,
         fillers: &[Filled],
     ) -> anyhow::Result<()> {
-        let board = &self.board;
         let plain =
             || probes.iter().all(|(_, probe)| probe.as_ref().is_none_or(|probe| probe.first().is_some()));
-        let replay = || board.replay.with_log(|log| log.first_disk_full(from).cloned());
-        board.until(REFUSED_LIMIT, || plain() && replay().is_some()).await;
-        let Some(refused) = replay() else {
+        self.run.until(REFUSED_LIMIT, |_| plain() && self.replay_refused().is_some()).await;
+        let Some(refused) = self.replay_refused() else {
             bail!("the replaying producer got no DISK_FULL with all disks full")
         };
         for ((id, probe), filled) in probes.iter().zip(fillers) {
@@ -104,8 +100,8 @@ impl Story {
             }
         }
         self.say("every producer gets the typed error with a pause to wait. The replaying one got:");
-        self.board.screen.detail(&in_full(refused.refusal.detail()));
-        if refused.refusal.retry_after().is_none() {
+        self.run.screen.detail(&in_full(&refused.detail));
+        if refused.detail.retry_after_ms == 0 {
             self.figures.failures.push("the refusal of the replaying producer has no retry_after".to_owned());
         }
         Ok(())
@@ -113,19 +109,16 @@ impl Story {
 
     /// Checks that reads, list and describe work while every disk is full.
     async fn still_works(&mut self) -> anyhow::Result<()> {
-        let board = &self.board;
-        let caught_up = board.until(Duration::from_secs(5), || {
-            u64::try_from(board.with_audit(|audit| audit.read)).unwrap_or(0) >= board.replay.acked()
-        });
+        let caught_up = self.run.until(Duration::from_secs(5), |_| self.read() >= self.replay().acked());
         if caught_up.await.is_none() {
             self.figures
                 .failures
                 .push("the consumer did not read all acknowledged flights with all disks full".to_owned());
         }
         for arguments in [&["topic", "list"][..], &["topic", "describe", "flights"]] {
-            let printed = self.cluster.command_line(arguments).await?;
+            let printed = self.run.cluster.command_line(arguments).await?;
             self.say(&format!("plimsoll {}", arguments.join(" ")));
-            self.board.screen.detail(&printed.lines().take(6).collect::<Vec<_>>().join("\n"));
+            self.run.screen.detail(&printed.lines().take(6).collect::<Vec<_>>().join("\n"));
         }
         Ok(())
     }
@@ -135,7 +128,7 @@ impl Story {
         for id in 1..=NODES {
             baselines.push(self.log_ends(id).await?);
         }
-        self.cluster.command_line(&["topic", "delete", "scratch"]).await?;
+        self.run.cluster.command_line(&["topic", "delete", "scratch"]).await?;
         let deleted = self.now();
         self.say("plimsoll topic delete scratch");
         let story = &*self;
@@ -143,7 +136,7 @@ impl Story {
             .zip(&baselines)
             .map(|(id, baseline)| story.first_batch_again(id, deleted, baseline, RECOVER_LIMIT));
         let again = futures::future::join_all(waits).await.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
-        self.act_four.push((from, self.now()));
+        self.act_four = from..self.now();
         let Some(last) = again.into_iter().collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().max())
         else {
             self.figures.recover_ms = None;
