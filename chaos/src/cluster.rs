@@ -32,6 +32,8 @@ pub struct Topology {
     pub logs_on_disks: bool,
     /// True if every server starts with an earlier build.
     pub begins_earlier: bool,
+    /// True if each storage node serves Kafka clients on a port that it keeps when it restarts.
+    pub fixed_kafka_ports: bool,
     /// True if all connections are encrypted. With `PLIMSOLL_TLS=1` this holds for every topology.
     pub encrypted: bool,
     /// The folder of the run that is the object store of the storage nodes.
@@ -90,6 +92,10 @@ impl Machines {
         if self.rig.kind() == DiskKind::Simulated {
             let limit = disks.iter().map(Disk::bytes).min().unwrap_or(0);
             plan.flags.extend(["--byte-limit".into(), limit.to_string().into()]);
+        }
+        if self.topology.fixed_kafka_ports {
+            let address = process::free_address()?;
+            plan.flags.push(format!("--kafka-listen={address}").into());
         }
         if let Some(name) = self.topology.object_store {
             plan.flags.push(format!("--object-store=file://{}", self.rig.folder(name)?.display()).into());
@@ -375,7 +381,7 @@ fn certificates(binary: &Path, rig: &Rig, folder: &str) -> anyhow::Result<Certif
 }
 
 /// The binary of an earlier build, for upgrades.
-fn find_earlier_binary() -> anyhow::Result<PathBuf> {
+pub(crate) fn find_earlier_binary() -> anyhow::Result<PathBuf> {
     let missing =
         || Missing::because("PLIMSOLL_EARLIER names no earlier build; scripts/prove upgrade makes one");
     std::env::var_os("PLIMSOLL_EARLIER").map(PathBuf::from).ok_or_else(missing)

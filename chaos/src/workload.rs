@@ -1,6 +1,6 @@
 //! The load during faults: producers and consumers that run all the time, and their history.
 
-mod kafka;
+pub(crate) mod kafka;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

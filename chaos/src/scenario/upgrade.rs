@@ -1,15 +1,27 @@
 //! A rolling upgrade under load. Every server starts with an earlier build. Then one server after the other
 //! restarts with this build. The whole cluster goes back and returns, and then its feature level rises.
+//! The SDK writes the judged topic. `tests/kafka/lifetime/upgrade.py` uses all other kinds of topics.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
 
 use super::Scenario;
 use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE};
 use super::kills::serves_reads;
 use super::run::{Run, TOPIC};
-use crate::cluster::{CONTROLLERS, Topology};
+use crate::cluster::{CONTROLLERS, Topology, find_earlier_binary};
+use crate::workload::kafka;
+
+/// Records that each topic of the users takes while a server is down, and between two steps.
+const WHILE_DOWN: u32 = 40;
+const BETWEEN_STEPS: u32 = 600;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     const NO_FULL_DISK: &str = "no disk is full";
@@ -20,8 +32,13 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     );
     vec![
         scenario
-            .on(|| Topology { begins_earlier: true, ..super::three_nodes() })
-            .within(Duration::from_secs(600))
+            .on(|| Topology {
+                begins_earlier: true,
+                fixed_kafka_ports: true,
+                object_store: Some("bucket"),
+                ..super::three_nodes()
+            })
+            .within(Duration::from_secs(1200))
             .without(&[
                 (Bar::Detect, NO_FULL_DISK),
                 NO_REROUTE,
@@ -34,29 +51,39 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 
 async fn upgrade(run: &mut Run) -> anyhow::Result<()> {
     run.flowing(3, 1_000, 512).await?;
-    restart_spus(run, false).await?;
-    restart_controllers(run, false).await?;
+    let mut users = Users::start(run)?;
+    users.advance(BETWEEN_STEPS).await?;
+    users.roll_spus(run, false).await?;
+    users.roll_controllers(run, 1..=CONTROLLERS, false).await?;
     let said = run.cluster.command_line(&["cluster", "upgrade", "--check", "--wait", "60s"]).await?;
     run.expect(said.contains("plimsoll cluster finalize"), || format!("no word of a higher level: {said}"));
+    users.check(run, "present").await?;
 
     // One earlier server of either kind keeps the level where it is.
+    users.advance(WHILE_DOWN).await?;
     restart_spu(run, 1, true).await?;
     stays_at_its_level(run, "storage node 1 supports only level").await?;
-    restart_controllers(run, true).await?;
-    restart_spus(run, true).await?;
-    restart_spus(run, false).await?;
-    for id in 2..=CONTROLLERS {
-        restart_controller(run, id, false).await?;
-    }
+    users.roll_controllers(run, 1..=CONTROLLERS, true).await?;
+    users.roll_spus(run, true).await?;
+    users.check(run, "earlier").await?;
+    users.advance(WHILE_DOWN).await?;
+    users.roll_spus(run, false).await?;
+    users.roll_controllers(run, 2..=CONTROLLERS, false).await?;
     may_restart(run).await?;
     run.cluster.command_line(&["controller", "transfer", "2"]).await?;
     stays_at_its_level(run, "controller 1 supports only level").await?;
-    restart_controller(run, 1, false).await?;
+    users.roll_controllers(run, 1..=1, false).await?;
+    users.check(run, "present").await?;
 
+    users.advance(WHILE_DOWN).await?;
     may_restart(run).await?;
     let raised = run.now();
     run.cluster.command_line(&["cluster", "finalize"]).await?;
     acknowledged_again(run, raised, "the features").await;
+    users.check(run, "present").await?;
+    users.end().await?;
+    // The copy would get ever older without its mirror.
+    run.cluster.command_line(&["topic", "delete", "mirrored"]).await?;
     earlier_controller_stays_out(run).await?;
     earlier_node_stays_out(run).await?;
     // Builds differ in their number of threads, and each thread has descriptors.
@@ -64,18 +91,74 @@ async fn upgrade(run: &mut Run) -> anyhow::Result<()> {
     may_restart(run).await
 }
 
-async fn restart_spus(run: &mut Run, earlier: bool) -> anyhow::Result<()> {
-    for spu in 1..=3 {
-        restart_spu(run, spu, earlier).await?;
-    }
-    Ok(())
+/// The program with the Kafka clients, a queue, a mirror and both command lines. It ends when its input is closed.
+struct Users {
+    process: Child,
+    answers: Lines<BufReader<ChildStdout>>,
 }
 
-async fn restart_controllers(run: &mut Run, earlier: bool) -> anyhow::Result<()> {
-    for id in 1..=CONTROLLERS {
-        restart_controller(run, id, earlier).await?;
+impl Users {
+    fn start(run: &Run) -> anyhow::Result<Self> {
+        let mut process = Command::new(kafka::python()?)
+            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/kafka"))
+            .args(["-B", "-m", "lifetime.upgrade"])
+            .args([&find_earlier_binary()?, run.cluster.binary(), run.cluster.root()])
+            .args([run.cluster.controller_addresses().join(","), kafka::servers(&run.client)])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let answers = BufReader::new(process.stdout.take().context("a pipe")?).lines();
+        Ok(Self { process, answers })
     }
-    Ok(())
+
+    async fn order(&mut self, order: &str) -> anyhow::Result<()> {
+        self.process.stdin.as_mut().context("a pipe")?.write_all(format!("{order}\n").as_bytes()).await?;
+        ensure!(self.answers.next_line().await?.as_deref() == Some("done"), "the users failed at `{order}`");
+        Ok(())
+    }
+
+    async fn advance(&mut self, records: u32) -> anyhow::Result<()> {
+        self.order(&format!("advance {records}")).await
+    }
+
+    /// `build` is that of the servers.
+    async fn check(&mut self, run: &mut Run, build: &str) -> anyhow::Result<()> {
+        may_restart(run).await?;
+        self.advance(BETWEEN_STEPS).await?;
+        self.order(&format!("check {build}")).await?;
+        run.say(&format!("all kinds of topics are whole with the {build} build"));
+        Ok(())
+    }
+
+    async fn end(mut self) -> anyhow::Result<()> {
+        // The wait closes the input.
+        ensure!(self.process.wait().await?.success(), "the users failed at their end");
+        Ok(())
+    }
+
+    async fn roll_spus(&mut self, run: &mut Run, earlier: bool) -> anyhow::Result<()> {
+        for spu in 1..=3 {
+            stop_spu(run, spu).await?;
+            self.advance(WHILE_DOWN).await?;
+            start_spu(run, spu, earlier).await?;
+        }
+        Ok(())
+    }
+
+    async fn roll_controllers(
+        &mut self,
+        run: &mut Run,
+        ids: RangeInclusive<u32>,
+        earlier: bool,
+    ) -> anyhow::Result<()> {
+        for id in ids {
+            may_restart(run).await?;
+            stop_controller(run, id).await?;
+            self.advance(WHILE_DOWN).await?;
+            start_controller(run, id, earlier).await?;
+        }
+        Ok(())
+    }
 }
 
 async fn stays_at_its_level(run: &mut Run, why: &str) -> anyhow::Result<()> {
@@ -116,7 +199,8 @@ async fn earlier_controller_stays_out(run: &mut Run) -> anyhow::Result<()> {
     run.expect(said_why, || {
         format!("the earlier build of controller {ID} does not say why it takes no part")
     });
-    change_controller(run, ID, false).await
+    stop_controller(run, ID).await?;
+    start_controller(run, ID, false).await
 }
 
 /// Returns the bytes of every file below a folder.
@@ -161,17 +245,22 @@ async fn start_spu(run: &mut Run, spu: u32, earlier: bool) -> anyhow::Result<()>
 /// As [`restart_spu`], for a controller.
 pub(super) async fn restart_controller(run: &mut Run, id: u32, earlier: bool) -> anyhow::Result<()> {
     may_restart(run).await?;
-    change_controller(run, id, earlier).await
+    stop_controller(run, id).await?;
+    start_controller(run, id, earlier).await
 }
 
-async fn change_controller(run: &mut Run, id: u32, earlier: bool) -> anyhow::Result<()> {
+async fn stop_controller(run: &mut Run, id: u32) -> anyhow::Result<()> {
     run.say(&format!("controller {id} restarts"));
     run.cluster.controller(id).terminate();
     let stopping = run.now();
     while run.cluster.controller(id).ended()?.is_none() {
-        anyhow::ensure!(run.now() < stopping + Duration::from_secs(15), "controller {id} does not stop");
+        ensure!(run.now() < stopping + Duration::from_secs(15), "controller {id} does not stop");
         run.pause(0.05).await;
     }
+    Ok(())
+}
+
+async fn start_controller(run: &mut Run, id: u32, earlier: bool) -> anyhow::Result<()> {
     run.cluster.change_build_of_controller(id, earlier);
     let started = run.now();
     run.cluster.controller(id).start()?;

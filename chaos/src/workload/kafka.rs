@@ -104,7 +104,8 @@ impl Load {
     }
 }
 
-fn python() -> anyhow::Result<std::ffi::OsString> {
+/// The Python that has the Kafka clients.
+pub(crate) fn python() -> anyhow::Result<std::ffi::OsString> {
     let missing =
         || Missing::because(format!("{PYTHON} names no Python with Kafka clients; scripts/chaos makes one"));
     std::env::var_os(PYTHON).ok_or_else(missing)
@@ -122,7 +123,7 @@ pub fn kafka_reader(client: &Client, certificates: Option<&Certificates>) -> any
 }
 
 /// Addresses of all nodes for Kafka clients.
-fn servers(client: &Client) -> String {
+pub(crate) fn servers(client: &Client) -> String {
     let image = client.metadata();
     let addresses = image.spus.values().map(|info| info.kafka_address.as_str());
     addresses.collect::<Vec<_>>().join(",")

@@ -1,13 +1,17 @@
-"""A rolling upgrade under a mixed load, the way back, and the earlier command line.
+"""The users of a cluster during the chaos scenario `rolling-upgrade`, which starts this program and replaces the servers.
 
-Usage: python -m lifetime.upgrade EARLIER PRESENT. tests/compat/upgrade starts it.
+Usage: python -m lifetime.upgrade EARLIER PRESENT FOLDER CONTROLLERS SERVERS
+
+Each line of the input is an order, which gets the answer `done`:
+
+    advance N                  waits until each topic has taken N further records
+    check earlier|present      stops the load, reads all back, and uses both command lines; the servers have this build
 """
 
-import shutil
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import chain
 from pathlib import Path
 
 from cases import expect
@@ -15,7 +19,7 @@ from side import Side, shown
 from testbed.cluster import Cluster
 
 from .companions import Mirror, Worker, await_backup
-from .load import KEYS, Load, Stream, three_machines
+from .load import Load, Stream
 
 LISTINGS = (
     "cluster status",
@@ -56,22 +60,6 @@ class Users:
             yield
 
 
-def may_restart(cluster: Cluster) -> None:
-    cluster.plimsoll("cluster", "upgrade", "--check", "--wait", "120s", limit_s=130)
-
-
-def roll(cluster: Cluster, load: Load, binary: Path, kinds: tuple[str, str]) -> None:
-    cluster.binary = binary
-    for kind in kinds:
-        for index in range(3):
-            may_restart(cluster)
-            cluster.stop(f"{kind}-{index + 1}")
-            load.advance()
-            (cluster.start_node if kind == "spu" else cluster.start_controller)(index)
-    may_restart(cluster)
-    load.advance(KEYS)
-
-
 def use_command_line(cluster: Cluster, binary: Path) -> None:
     cluster.binary = binary
     cluster.plimsoll("topic", "create", "by-hand")
@@ -89,31 +77,33 @@ def use_command_line(cluster: Cluster, binary: Path) -> None:
 
 
 def main() -> None:
-    earlier, present = map(Path, sys.argv[1:])
-    folder = Path(tempfile.mkdtemp(prefix="plimsoll-upgrade-"))
-    print(f"upgrade: after a failure, the logs stay in {folder}", flush=True)
-    source = Cluster(earlier, folder / "source", 1)
-    with three_machines(earlier, folder) as cluster, source:
+    earlier, present, folder = map(Path, sys.argv[1:4])
+    # It starts no server, and only runs commands.
+    cluster = Cluster(earlier, folder, 0)
+    cluster.environment["PLIMSOLL_CONTROLLER"] = sys.argv[4]
+    cluster.kafka = sys.argv[5].split(",")
+    with Cluster(earlier, folder / "source", 1) as source:
         users = Users(cluster, source)
-        with users.busy():
-            users.load.advance(3 * KEYS)
-        for step, binary, kinds in (
-            ("up", present, ("spu", "controller")),
-            ("back", earlier, ("controller", "spu")),
-            ("up again", present, ("spu", "controller")),
-        ):
+        orders = (line.split() for line in sys.stdin)
+        for first in orders:
             with users.busy():
-                roll(cluster, users.load, binary, kinds)
-            check(cluster, users.load, step, (earlier, present))
-            cluster.binary = binary
-        with users.busy():
-            cluster.plimsoll("cluster", "finalize")
-            users.load.advance(3 * KEYS)
-        check(cluster, users.load, "finalized", (earlier, present))
-    shutil.rmtree(folder)
+                build = advance(users.load, chain([first], orders))
+            check(cluster, users.load, (earlier, present))
+            cluster.binary = earlier if build == "earlier" else present
+            print("done", flush=True)
 
 
-def check(cluster: Cluster, load: Load, step: str, command_lines: tuple[Path, Path]) -> None:
+def advance(load: Load, orders: Iterator[list[str]]) -> str:
+    """Follows the orders up to a check, and returns the build that this names."""
+    for verb, value in orders:
+        if verb == "check":
+            return value
+        load.advance(int(value))
+        print("done", flush=True)
+    raise SystemExit("the scenario has ended before its check")
+
+
+def check(cluster: Cluster, load: Load, command_lines: tuple[Path, Path]) -> None:
     uploaded = sum(file.stat().st_size for file in (cluster.folder / "bucket").rglob("*") if file.is_file())
     assert uploaded > 100_000, "no records are in the object store"
     await_backup(cluster)
@@ -121,7 +111,6 @@ def check(cluster: Cluster, load: Load, step: str, command_lines: tuple[Path, Pa
         stream.check_whole()
     for binary in command_lines:
         use_command_line(cluster, binary)
-    print(f"upgrade: {step}:", *(f"{it.topic}={it.confirmed}" for it in load.streams), flush=True)
 
 
 if __name__ == "__main__":
