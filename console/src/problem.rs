@@ -56,6 +56,13 @@ impl Problem {
         Self::forbidden("This form is out of date, so the console did not act on it. Go back and reload it.")
     }
 
+    /// `subject` begins a sentence.
+    pub(crate) fn overtaken(subject: &str) -> Self {
+        Self::wrong(format!(
+            "{subject} has changed since the dry run, so the console did nothing. Go back for a new dry run."
+        ))
+    }
+
     fn of(error: &dyn std::fmt::Display, reason: Option<Reason>) -> Self {
         let remedy = reason.map_or("", |reason| meaning(reason).remedy);
         let text = format!("{error}\n{remedy}");

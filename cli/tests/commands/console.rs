@@ -188,7 +188,7 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
     must(&cluster, "topic create orders");
     eventually(|| (browser.get(delete).status == 200).then_some(()).ok_or("no new topic".to_owned()));
     browser.submit(delete, &token).has(200, &["120 records"]);
-    browser.submit(delete, &unused).has(403, &["out of date"]);
+    browser.submit(delete, &unused).has(400, &["The topic has changed since the dry run"]);
     must(&cluster, "topic describe orders");
 }
 
@@ -196,13 +196,15 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
 fn a_confirmation_makes_the_change_of_its_dry_run_once_or_not_at_all() {
     let (cluster, browser) = with_orders("console-once", "127.0.0.1:0");
     let unread = || cluster.json(&["group", "describe", "billing"])["lag"].as_u64().unwrap();
-    let shift = "/change/reset?group=billing&shift_by=10";
+    let (shift, delete) = ("/change/reset?group=billing&shift_by=10", "/change/delete-group?group=billing");
+    let deletion = browser.get(delete).token();
     let [token, overtaken] = [(); 2].map(|()| browser.get(shift).token());
     for _ in 0..2 {
         browser.submit(shift, &token).has(200, &["orders/1: 0 -&gt; 10", "--to 0"]);
         assert_eq!(unread(), 100);
     }
     browser.submit(shift, &overtaken).has(400, &["have changed since the dry run"]);
+    browser.submit(delete, &deletion).has(400, &["The group has changed since the dry run"]);
     let edited = browser.submit(shift, &format!("{token}&group=billing&shift_by=1"));
     edited.has(200, &["a new dry run", "orders/1: 10 -&gt; 11"]);
     assert_eq!(unread(), 100);
@@ -222,7 +224,13 @@ fn a_confirmation_makes_the_change_of_its_dry_run_once_or_not_at_all() {
     let limit = "/change/limit?topic=orders&retention=2d";
     let token = browser.get(limit).token();
     must(&cluster, "topic alter orders --retention 3d");
-    browser.submit(limit, &token).has(403, &["out of date"]);
+    browser.submit(limit, &token).has(400, &["The topic has changed since the dry run"]);
+
+    let create = "/change/create?topic=clicks";
+    let token = browser.get(create).token();
+    must(&cluster, "topic defaults set --retention 1h");
+    browser.submit(create, &token).has(400, &["A default of the cluster has changed"]);
+    assert_eq!(cluster.ask(&["topic", "describe", "clicks"]).0, 4);
 
     let form = format!("{}&topic=orders&serial=1&value=", browser.get("/send?topic=orders").token());
     for (value, records) in [("one", 15), ("one", 15), ("two", 16)] {

@@ -73,13 +73,19 @@ pub(super) async fn plan(kind: Kind, fields: &Fields, session: &Session) -> Answ
         Kind::Pause => pause(client, true, "partition pause-moves").boxed(),
         Kind::Resume => pause(client, false, "partition resume-moves").boxed(),
     };
-    let Plan { command, told, warnings, make } = planning.await?;
+    let plan = planning.await?;
     let client = session.client.clone();
-    // A plan is not good for a later topic of the same name.
     let make = async move {
-        if client.topic_id(&topic) == topic_id { make.await } else { Err(Problem::out_of_date()) }
+        // A plan is not good for a later topic of the same name.
+        check_unchanged("The topic", &topic_id, &client.topic_id(&topic))?;
+        plan.make.await
     };
-    Ok(Some(Plan { command, told, warnings, make: make.boxed() }))
+    Ok(Some(Plan { make: make.boxed(), ..plan }))
+}
+
+/// Refuses a confirmation if a fact on which its dry run rests has changed.
+fn check_unchanged<T: PartialEq>(subject: &str, shown: &T, now: &T) -> Answer<()> {
+    if shown == now { Ok(()) } else { Err(Problem::overtaken(subject)) }
 }
 
 /// Parses a field unless it is empty. The error begins with the name of the field.
@@ -145,12 +151,12 @@ async fn create(client: Client, fields: &Fields) -> Answer<Plan> {
         &client,
         &with_defaults(config, replicas).map_err(|why| Problem::wrong(why.to_string()))?,
     )?;
-    let inherited = create::Inherited::of(&client, config).await?;
-    let mut warnings = Vec::from_iter(inherited.note);
-    warnings.extend(limits::warnings(&client, &[(name.clone(), inherited.config)]).await);
+    let create::Inherited { config: shown, note } = create::Inherited::of(&client, config).await?;
+    let mut warnings = Vec::from_iter(note);
+    warnings.extend(limits::warnings(&client, &[(name.clone(), shown)]).await);
     let what =
         format!("topic {name} with {} of {}", counted(partitions, "partition"), counted(replicas, "replica"));
-    let undo = Vec::from_iter((!config.is_protected).then(|| Typed::new("topic delete", &[&name])));
+    let undo = Vec::from_iter((!shown.is_protected).then(|| Typed::new("topic delete", &[&name])));
     let told = ChangeSummary {
         would: format!("create {what}"),
         done: format!("created {what}"),
@@ -158,6 +164,11 @@ async fn create(client: Client, fields: &Fields) -> Answer<Plan> {
         undo,
     };
     let plan = Plan::new(command, told.clone(), async move {
+        let now = (
+            create::planned_replicas(&client.metadata(), config)?,
+            create::Inherited::of(&client, config).await?.config,
+        );
+        check_unchanged("A default of the cluster", &(replicas, shown), &now)?;
         client.admin().create_topic(name, config).await?;
         Ok(told)
     });
@@ -180,9 +191,7 @@ async fn limit(client: Client, host: Host, fields: &Fields) -> Answer<Plan> {
     let warnings = limits::warnings(&client, &[(request.name.clone(), shown.after)]).await;
     let plan = Plan::new(command, summary_of(&shown), async move {
         let alteration = Alteration::plan(&client, &host, request).await?;
-        if alteration.before != before {
-            return Err(Problem::out_of_date());
-        }
+        check_unchanged("The topic", &before, &alteration.before)?;
         Ok(summary_of(&alteration.run(&client, false).await?))
     });
     Ok(Plan { warnings, ..plan })
@@ -263,7 +272,7 @@ async fn reclaim(client: Client, host: Host, fields: &Fields) -> Answer<Plan> {
         let wanted = target.saturating_sub(shown.free_bytes).min(shown.bytes);
         let target = target.min(node.plan_reclaim(id.clone(), 0).await?.free_bytes.saturating_add(wanted));
         if goes_further(&node.plan_reclaim(id.clone(), target).await?, &shown) {
-            return Err(Problem::out_of_date());
+            return Err(Problem::overtaken("The disk"));
         }
         let answer = node.reclaim(id.clone(), target).await?;
         Ok(summary_of_reclaim(&reclaim::Plan::new(&volume, answer, &client.metadata(), None)))
@@ -335,12 +344,11 @@ async fn summary_of_deletion(client: &Client, host: &Host, topic: &str) -> Chang
 
 async fn delete_group(client: Client, host: Host, group: String) -> Answer<Plan> {
     let told = groups::delete(&client, &host, &group, None, true).await?;
-    let command = Typed::new("group delete", &[&group]);
-    Ok(Plan::new(
-        command,
-        told,
-        async move { Ok(groups::delete(&client, &host, &group, None, false).await?) },
-    ))
+    let shown = client.group(&group).committed().await?;
+    Ok(Plan::new(Typed::new("group delete", &[&group]), told, async move {
+        check_unchanged("The group", &shown, &client.group(&group).committed().await?)?;
+        Ok(groups::delete(&client, &host, &group, None, false).await?)
+    }))
 }
 
 async fn set_duty(client: Client, spu: SpuId, new: SpuDuty, command: &str) -> Answer<Plan> {

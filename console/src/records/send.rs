@@ -53,7 +53,8 @@ fn page(visit: &Visit, fields: &Fields, last: Answer<Markup>) -> Answer<Page> {
     let body = html! {
         h1 { span.dim { "Send a record to " } a href=(links::records(topic)) { (topic) } }
         @match &last { Ok(sent) => (sent), Err(problem) => (problem.notice()), }
-        form.card.stack method="post" action="/send" {
+        // If the session has ended, the login leads back to this address.
+        form.card.stack method="post" action=(links::to("/send", &[("topic", topic)])) {
             input type="hidden" name="token" value=(visit.session.signer.sign("send", topic));
             input type="hidden" name="serial" value=(serial);
             input type="hidden" name="topic" value=(topic);
