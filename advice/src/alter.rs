@@ -34,6 +34,7 @@ impl Alteration {
     pub async fn plan(client: &Client, host: &Host, request: AlterTopicRequest) -> Result<Self, PlanError> {
         let name = &request.name;
         let topic = client.admin().describe_topic(name.clone()).await?;
+        crate::create::check_unreserved(name)?;
         let before = topic.config.unwrap_or_default();
         if let Err(
             error @ (ConfigError::CompactWithLimit

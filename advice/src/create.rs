@@ -1,12 +1,14 @@
 //! Checks a new topic as far as that is possible without the controllers.
 
-use plimsoll_client::{AdminError, Client, MetadataImage, SpuInfo, SpuState, TopicConfig, VolumeState};
+use plimsoll_client::{
+    AdminError, Client, MetadataImage, Reason, Refusal, SpuInfo, SpuState, TopicConfig, VolumeState,
+};
 use plimsoll_proto::copies::{default_replicas, members};
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::TopicName;
 use plimsoll_proto::settings::minimum;
 use plimsoll_proto::topic::KafkaSettings;
-use plimsoll_proto::v1::TopicDefaults;
+use plimsoll_proto::v1::{ErrorDetail, TopicDefaults};
 
 use crate::words::counted;
 use crate::{PlanError, settings};
@@ -42,16 +44,23 @@ impl Inherited {
 pub fn check_name(image: &MetadataImage, name: &str) -> Result<(), PlanError> {
     let why = if let Err(invalid) = TopicName::new(name) {
         format!("INVALID_TOPIC: {invalid}")
-    } else if is_internal(name) && name != OFFSETS_TOPIC {
-        format!("INVALID_TOPIC: the name {name} is reserved for an internal topic")
     } else if image.topic_by_name(name).is_some() {
         format!(
             "TOPIC_EXISTS: topic {name} already exists\nchoose another name, or delete the topic with `plimsoll topic delete`"
         )
-    } else {
+    } else if name == OFFSETS_TOPIC {
         return Ok(());
+    } else {
+        return Ok(check_unreserved(name)?);
     };
     Err(PlanError::Refused(why))
+}
+
+/// Refuses the name of a topic that only the system may change.
+pub(crate) fn check_unreserved(name: &str) -> Result<(), AdminError> {
+    let why = format!("the name {name} is reserved for an internal topic");
+    let refused = AdminError::Refused(Refusal::new(ErrorDetail::not_written(Reason::InvalidTopic, why)));
+    if is_internal(name) { Err(refused) } else { Ok(()) }
 }
 
 /// Returns the number of replicas that a new topic would get.

@@ -151,8 +151,9 @@ pub(crate) async fn unread_by_group(
     Some(unread(&groups, topic_id, deleted))
 }
 
-/// Refuses the deletion of a protected topic as the controllers would, for dry runs.
+/// Refuses the deletion of a protected or internal topic as the controllers would, for dry runs.
 pub fn check_unprotected(topic: &TopicInfo) -> Result<(), AdminError> {
+    crate::create::check_unreserved(&topic.name)?;
     let allowed = protection::allow_deletion(&topic.name, &topic.config.unwrap_or_default());
     allowed.map_err(|detail| AdminError::Refused(Refusal::new(*detail)))
 }

@@ -73,7 +73,7 @@ fn parse(text: &str, usual_zone: &impl TimeZone) -> Result<Place, String> {
         return ms.parse().map(Place::At).map_err(|_| wrong());
     }
     if let Ok(offset) = text.parse() {
-        return Offset::new(offset).map(Place::Offset).map_err(|error| error.to_string());
+        return Offset::new(offset).map(Place::Offset).map_err(|_| wrong());
     }
     if let Some((date, rest)) = date(text) {
         return time(date, rest, usual_zone).map(Place::At);

@@ -133,12 +133,15 @@ def a_time_is_in_utc_wherever_the_console_runs(rig: Rig) -> None:
     assert committed(rig) == 1
     page.open(f"{rig.url}/change/trim?topic=orders&before=2024-01-04+18:31")
     page.wait("#deletes", "2 of its 3 records")
+    page.open(f"{rig.url}/records?topic=orders&from=2024-01-04+18:31")
+    page.wait(".place", "offset 2")
+    assert "offset 1" not in page.text(".place")
     page.open(f"{rig.url}/change/reset?group=billing&to=2999-01-01")
     page.wait("#dry-run", "which is in the future")
 
 
 @case
-def dry_runs_know_of_paused_moves_and_of_a_dead_node(rig: Rig) -> None:
+def dry_runs_know_of_paused_moves_and_of_dead_servers(rig: Rig) -> None:
     page = rig.browser
     rig.start(spus=3)
     rig.run("topic create single --replicas 1")
@@ -161,10 +164,16 @@ def dry_runs_know_of_paused_moves_and_of_a_dead_node(rig: Rig) -> None:
     page.wait("#dry-run", "has no leader that can be copied")
     shots_at_both_widths(rig, "drain")
     until("a coordinator", lambda: rig.run("group list"))
-    began = time.monotonic()
-    page.open(f"{rig.url}/change/reset?group=billing&to=latest")
-    assert "the leader of single/0 does not answer" in page.text(".problem"), page.text()
-    assert time.monotonic() - began < 25, "the SDK alone waits for 30 s"
+
+    def is_refused_soon(change: str, words: str) -> None:
+        began = time.monotonic()
+        page.open(f"{rig.url}/change/{change}")
+        assert words in page.text(".problem") and not page.text("#confirm"), page.text()
+        assert time.monotonic() - began < 25, "the SDK alone waits for 30 s"
+
+    is_refused_soon("reset?group=billing&to=latest", "the leader of single/0 does not answer")
+    rig.cluster.kill("controller-1")
+    is_refused_soon("delete?topic=single", "no leading controller answered")
 
 
 @case
@@ -175,6 +184,9 @@ def errors_are_pages_and_a_refused_record_keeps_its_form(rig: Rig) -> None:
     for path in ("/volume?spu=x", "/change/unknown", "/logout"):
         page.open(rig.url + path)
         assert page.text("h1") == "Not possible" and "is not valid" in page.text(".problem"), page.text()
+    for path in ("/records?topic=orders&from=", "/record?topic=orders&partition=0&offset="):
+        page.open(f"{rig.url}{path}{2**64 - 1}")
+        assert page.text(".problem") and "i64" not in page.text(".problem"), page.text()
     page.open(f"{rig.url}/change/limit?topic=orders&retention=soon")
     assert "forever" not in page.run("return document.querySelector('[name=retention_bytes]').placeholder")
     shots_at_both_widths(rig, "wrong-setting")

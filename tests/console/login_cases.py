@@ -52,6 +52,7 @@ def a_login_ends_after_an_idle_hour_and_after_twelve_busy_ones(rig: Rig) -> None
     page, clock, minutes = rig.browser, rig.folder / "clock", 0
     rig.start(tls=True)
     rig.add_user("ann", "--allow admin")
+    rig.run("topic create orders")
     clock.write_text("+0m")
     library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True)
     faked = {
@@ -77,6 +78,18 @@ def a_login_ends_after_an_idle_hour_and_after_twelve_busy_ones(rig: Rig) -> None
     assert page.text("h1") == "Log in"
     rig.log_in(still, "ann")
     assert [lasts_for(50) for _ in range(15)] == [True] * 14 + [False]
+
+    # A form of a login that has ended changes nothing, and the next login leads back to it.
+    rig.log_in(f"{rig.url}/send?topic=orders", "ann")
+    form = page.tab()
+    page.new_tab()
+    assert not lasts_for(61)
+    page.switch(form)
+    page.click("main button")
+    page.wait("h1", "Log in")
+    rig.log_in(page.run("return location.href"), "ann")
+    assert page.text("h1") == "Send a record to orders"
+    assert not rig.run("consume orders --from earliest --until-end")
 
 
 @case

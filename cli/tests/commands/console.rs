@@ -242,6 +242,9 @@ fn a_confirmation_makes_the_change_of_its_dry_run_once_or_not_at_all() {
     for wrong in ["/volume?spu=x", "/record?offset=-1", "/change/x", "/change/drain?spu=x", "/done"] {
         browser.get(wrong).has(400, &["<h1>Not possible", "is not valid"]);
     }
+    for refused in ["/change/delete?topic=__offsets", "/change/limit?topic=__offsets&retention=1h"] {
+        browser.get(refused).has(400, &["is reserved for an internal topic"]);
+    }
     browser.get("/done?id=1").has(404, &[]);
     browser.get("/change/reset?group=billing&to=2999-01-01").has(200, &["in the future", "at their end"]);
     must(&cluster, "topic alter orders --protection on");

@@ -77,7 +77,7 @@ async fn dry_run(
         @if fields.edited { p.notice.warn id="edited" role="alert" { "You have edited the fields, so this is a new dry run." } }
         section.card.stack id="dry-run" {
             h2 { "Dry run: nothing has changed yet" }
-            p.lead { "This would " (block(&told.would)) "." }
+            div.lead { (summary(&format!("this would {}", told.would))) }
             @for warning in &warnings { p.notice.warn { (prose(warning)) } }
             (consequences(&command, &told, &flags, "It would delete"))
             p {
@@ -97,7 +97,7 @@ async fn dry_run(
         let told = made?;
         Ok(html! {
             section.card.stack id="done" {
-                p.lead role="status" { (capital(&block(&told.done))) "." }
+                div.lead role="status" { (summary(&told.done)) }
                 (consequences(&command, &told, &flags, "It deletes"))
             }
             p.row { a.button.primary href="/" { "Overview" } (onward) }
@@ -144,6 +144,15 @@ pub(crate) async fn done(visit: Visit, Query(confirmed): Query<Confirmed>) -> Re
         Ok(told) => Page::still(Section::None, "Done", html! { h1 { "Done" } (told) }),
         Err(problem) => problem.page(),
     }))
+}
+
+/// The first line is a sentence, and the others are its details.
+fn summary(text: &str) -> Markup {
+    let (first, details) = text.split_once('\n').unwrap_or((text, ""));
+    html! {
+        (capital(&block(first))) "."
+        @if !details.is_empty() { ul { @for detail in details.lines() { li { (prose(detail.trim())) } } } }
+    }
 }
 
 fn consequences(command: &Typed, told: &ChangeSummary, cluster_flags: &str, deletes: &str) -> Markup {

@@ -27,7 +27,7 @@ use crate::text::counted;
 
 /// Number of groups that a warning names.
 const NAMED_MAX: usize = 10;
-/// A dry run does not wait longer for the leader of a partition.
+/// A dry run does not wait longer for the leader of a partition, or for the leading controller.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A dry run, and the change that it shows.
@@ -73,6 +73,10 @@ pub(super) async fn plan(kind: Kind, fields: &Fields, session: &Session) -> Answ
         Kind::Pause => pause(client, true, "partition pause-moves").boxed(),
         Kind::Resume => pause(client, false, "partition resume-moves").boxed(),
     };
+    if !matches!(kind, Kind::Reclaim | Kind::Trim | Kind::Reset | Kind::DeleteGroup) {
+        // The controllers make this change. Without them, the plan would wait long, or promise too much.
+        session.client.admin().timeout_at_most(LEADER_WAIT_MAX).own_permissions().await?;
+    }
     let plan = planning.await?;
     let client = session.client.clone();
     let make = async move {

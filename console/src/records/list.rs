@@ -61,7 +61,7 @@ impl Asked {
                     records.ok_or_else(|| Problem::wrong("From: write the last ten records as -10."))?,
                 )
             }
-            from => match from.parse().map_err(|why| Problem::wrong(format!("From: {why}")))? {
+            from => match Place::in_utc(from).map_err(|why| Problem::wrong(format!("From: {why}")))? {
                 Place::Latest => Course::Backward(PAGE_RECORDS),
                 place => Course::Forward(place),
             },

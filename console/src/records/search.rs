@@ -171,7 +171,7 @@ impl Drop for Ending {
 
 /// A consumer of one partition from an offset to its present end.
 pub(super) async fn consumer(client: &Client, topic: &str, partition: u32, from: u64) -> Answer<Consumer> {
-    let start = StartAt::Offset(Offset::new(from).map_err(|why| Problem::wrong(why.to_string()))?);
+    let start = StartAt::Offset(Offset::new(from).map_err(|_| Problem::wrong("No offset is this large."))?);
     let settings = client.consumer(topic).partitions([partition]).start(start);
     Ok(settings.until_fixed_end().prefetch_bytes(2 << 20).build().await?)
 }
