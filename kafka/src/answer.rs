@@ -243,7 +243,7 @@ pub(crate) async fn begin(
         ApiKey::CreatePartitions => later!(|broker, request| partitions::create(broker, request)),
         ApiKey::DescribeConfigs => {
             let sight = client.sight();
-            later!(|broker, request| ready(configs::describe(broker, &sight, request, version)))
+            later!(|broker, request| configs::describe(broker, &sight, request, version))
         }
         ApiKey::AlterConfigs => {
             let sight = client.sight();

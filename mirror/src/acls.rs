@@ -96,7 +96,7 @@ impl BothAcls {
     }
 
     /// The rules that only one side has. Pure.
-    fn differences(&self, copied: &BTreeSet<u64>) -> Vec<AclFact> {
+    fn differences(&self, copied: &BTreeSet<u64>, follows: impl Fn(&str) -> bool) -> Vec<AclFact> {
         let fact = |rule: &Acl, state| AclFact { checksum: checksum(rule), text: rule.to_string(), state };
         let refused = |why: &String| AclFact {
             checksum: checksum_of(why),
@@ -111,20 +111,24 @@ impl BothAcls {
             ));
         }
         let removed_there = copied.difference(&self.theirs).filter_map(|checksum| self.ours.get(checksum));
-        all.extend(removed_there.map(|rule| fact(rule, AclState::RemovedThere)));
+        all.extend(
+            removed_there.filter(|rule| follows(&rule.topic)).map(|rule| fact(rule, AclState::RemovedThere)),
+        );
         all
     }
 }
 
 /// A permission for one topic comes only while the source owns that topic.
 fn is_wanted(mirror: &Mirror, acl: &AclCreation) -> bool {
-    let name = acl.resource_name.as_str();
-    let is_for_one_topic = (acl.resource_type, acl.resource_pattern_type) == (TOPIC, LITERAL) && name != "*";
-    let is_promoted = || {
-        let image = mirror.client.metadata();
-        image.topic_by_name(name).is_some_and(|topic| topic.mirror.is_some() && !topic.is_mirrored())
-    };
-    acl.permission_type != ALLOW || !is_for_one_topic || (mirror.selection.has(name) && !is_promoted())
+    let is_literal = (acl.resource_type, acl.resource_pattern_type) == (TOPIC, LITERAL);
+    acl.permission_type != ALLOW || !is_literal || follows_source(mirror, &acl.resource_name)
+}
+
+/// False if a rule names exactly one topic, and that topic is promoted or not chosen.
+fn follows_source(mirror: &Mirror, topic: &str) -> bool {
+    let image = mirror.client.metadata();
+    let is_promoted = image.topic_by_name(topic).is_some_and(|it| it.mirror.is_some() && !it.is_mirrored());
+    topic.is_empty() || topic.ends_with('*') || (mirror.selection.has(topic) && !is_promoted)
 }
 
 /// The facts for an account.
@@ -135,7 +139,7 @@ pub(crate) async fn facts(
 ) -> Result<Vec<AclFact>, MirrorError> {
     let copied = notes.copied_acls(layout).unwrap_or_default().iter().copied().collect();
     match BothAcls::read(mirror, layout, &copied).await {
-        Ok(both) => Ok(both.differences(&copied)),
+        Ok(both) => Ok(both.differences(&copied, |topic| follows_source(mirror, topic))),
         Err(error @ MirrorError::Admin(_)) => Err(error),
         Err(error) => Ok(vec![AclFact { checksum: 0, text: error.to_string(), state: AclState::Unknown }]),
     }
@@ -210,7 +214,7 @@ mod tests {
                 ours: sum(is_here).map(|sum| (sum, rule.clone())).into_iter().collect(),
                 refusals: Vec::new(),
             };
-            let found = both.differences(&sum(was_copied).into_iter().collect());
+            let found = both.differences(&sum(was_copied).into_iter().collect(), |_| true);
             assert_eq!(found.first().map(|fact| fact.state), expected, "{is_there} {is_here} {was_copied}");
         }
     }

@@ -72,7 +72,7 @@ impl Bookkeeper {
 
 /// After a failure, the doubts stay stored, and the next account starts the comparison again.
 async fn settle_doubts(mirror: Mirror, doubted: Vec<Pair>, _token: Arc<()>) {
-    let results = Box::pin(verify::compare_all(&mirror, &doubted)).await.unwrap_or_default();
+    let results = Box::pin(verify::compare_all(&mirror, &doubted)).await;
     let verdicts = results.into_iter().filter_map(|(id, compared)| {
         let kind = match compared.checked {
             Checked::Equal(_) => FlawKind::EqualKeys,

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use futures::{StreamExt as _, stream};
-use plimsoll_client::Client;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use plimsoll_client::mirrors::MirrorCalls;
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_client::{Client, GroupError};
+use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1;
 
+use crate::Selection;
 use crate::source::groups::{Commit, SourceGroups};
 use crate::topics::Pair;
 
@@ -49,13 +50,21 @@ pub(crate) fn lower_to(commits: &mut Commits, id: PartitionId, topic: &str, earl
     }
 }
 
-/// Moves each commit within these offsets to their end. They have no records, and the log will soon begin behind them.
-pub(crate) fn pass_empty_starts(commits: &mut Commits, empty: &BTreeMap<PartitionId, std::ops::Range<u64>>) {
-    for (id, commit) in commits.values_mut().flatten() {
-        if let Some(offsets) = empty.get(id).filter(|offsets| offsets.contains(&commit.offset)) {
-            commit.offset = offsets.end;
-        }
+/// The commits of the chosen groups in this cluster.
+pub(crate) async fn here(client: &Client, selection: &Selection) -> Result<Commits, GroupError> {
+    let mut asked = Vec::new();
+    for info in
+        client.list_groups().await?.iter().filter(|it| it.offsets > 0 && selection.has_group(&it.group))
+    {
+        let group = client.group(&info.group);
+        asked.push(async move { Box::pin(group.describe()).await });
     }
+    let commit = |it: v1::CommittedOffset| {
+        let id = PartitionId { topic_id: TopicId::from_slice(&it.topic_id).ok()?, index: it.partition };
+        Some((id, Commit { offset: it.offset, text: it.metadata }))
+    };
+    let groups: Vec<_> = stream::iter(asked).buffered(GROUPS_AT_ONCE).try_collect().await?;
+    Ok(groups.into_iter().map(|it| (it.group, it.offsets.into_iter().filter_map(commit).collect())).collect())
 }
 
 /// Stores the commits that differ from those stored `before`. `version` is from before they were read. Returns the problems.
@@ -105,8 +114,6 @@ async fn store_one(
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::ids::TopicId;
-
     use super::*;
     use crate::source::groups::SourceGroup;
 

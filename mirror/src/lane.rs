@@ -348,12 +348,12 @@ impl Lane {
 }
 
 impl Cursor {
-    /// `None` if there is nothing to append, and both starts agree.
+    /// `None` if there is nothing to do.
     fn next_append(&self, run: Option<bytes::Bytes>) -> Option<Append> {
-        let Standing { ours, theirs, .. } = self.standing;
-        // The run moves the start of a protected copy, because that takes a dry run of its limits.
-        let log_start =
-            Some(theirs.start.min(ours.end)).filter(|start| *start > ours.start && !self.pair.is_protected);
+        let Standing { ours, theirs, epoch } = self.standing;
+        // The rounds move the start. But a copy that has only gaps must be empty, or it would look like one from a back-up.
+        let log_start = Some(theirs.start.min(ours.end))
+            .filter(|start| *start > ours.start && epoch.is_none() && !self.pair.is_protected);
         (run.is_some() || log_start.is_some()).then(|| Append {
             leader_epoch: Some(ours.leader_epoch),
             log_start: log_start.unwrap_or(0),

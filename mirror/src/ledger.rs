@@ -14,7 +14,9 @@ use crate::topics::Pair;
 pub(crate) struct PartitionProgress {
     /// End of the copy, once its history is checked.
     copied_to: Option<u64>,
-    theirs: Ends,
+    /// The leader of the copy has confirmed this start.
+    pub(crate) our_start: u64,
+    pub(crate) theirs: Ends,
     /// A time, and the offset up to which the source could be read then.
     aim: Option<(u64, u64)>,
     /// The last such time whose offset the copy has reached.
@@ -81,6 +83,16 @@ impl PartitionProgress {
 
     pub(crate) fn has_passed(&self, offset: u64) -> bool {
         self.trouble.is_none() && self.copied_to >= Some(offset.min(self.theirs.end))
+    }
+
+    /// The offset to which the start of the copy may rise, at most `wanted`. A copy that may differ from its source deletes nothing.
+    pub(crate) fn next_start(&self, wanted: u64) -> Option<u64> {
+        let copied_to = self.copied_to.filter(|_| self.trouble.is_none() || self.lacks_room())?;
+        Some(wanted.min(copied_to)).filter(|start| *start > self.our_start)
+    }
+
+    pub(crate) fn lacks_room(&self) -> bool {
+        matches!(self.trouble, Some(Trouble::NoRoom(_)))
     }
 
     fn lag(&self) -> u64 {
@@ -191,6 +203,18 @@ mod tests {
         assert!(progress.is_at_risk && !progress.may_skip(KEEPS));
         progress.advance(200);
         assert_eq!((progress.is_at_risk, progress.caught_up_ms), (false, 1));
+    }
+
+    #[test]
+    fn only_a_checked_copy_deletes_records() {
+        let mut progress = PartitionProgress { our_start: 3, ..PartitionProgress::default() };
+        assert_eq!(progress.next_start(7), None);
+        progress.advance(9);
+        assert_eq!([3, 7, 20].map(|wanted| progress.next_start(wanted)), [None, Some(7), Some(9)]);
+        progress.fail(Trouble::NoRoom(String::new()));
+        assert_eq!(progress.next_start(7), Some(7));
+        progress.fail(Trouble::Diverged(String::new(), 5..9));
+        assert_eq!(progress.next_start(7), None);
     }
 
     #[test]

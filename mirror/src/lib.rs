@@ -32,9 +32,11 @@ mod security;
 mod settings;
 mod source;
 mod standing;
+mod starts;
 mod target;
 mod topics;
 mod verify;
+mod way_back;
 
 use std::sync::Arc;
 
@@ -45,7 +47,7 @@ pub use plan::{Plan, PlannedTopic};
 use plimsoll_client::Client;
 use plimsoll_host::Host;
 pub use promote::{Promotion, promote_by_force};
-pub use recopy::{OwnRecords, Recopied};
+pub use recopy::OwnRecords;
 pub use run::{Progress, RunOptions};
 pub use security::{ClientFile, Security};
 pub use source::SourceSettings;
@@ -82,13 +84,14 @@ impl Mirror {
         Box::pin(run::run(self, options, tell))
     }
 
-    /// Deletes the chosen topics here, so that a mirror copies them afresh.
-    pub fn recopy(
-        &self,
-        own: OwnRecords,
-        dry_run: bool,
-    ) -> BoxFuture<'_, Result<Vec<Recopied>, MirrorError>> {
-        Box::pin(recopy::recopy(self, own, dry_run))
+    /// The chosen topics that must go before a mirror can copy them afresh. Changes nothing.
+    pub fn own_records(&self) -> BoxFuture<'_, Result<Vec<OwnRecords>, MirrorError>> {
+        Box::pin(recopy::own_records(self))
+    }
+
+    /// Checks that the former source has got all our records and commits back, under other offsets.
+    pub fn verify_way_back(&self) -> BoxFuture<'_, Result<Verification, MirrorError>> {
+        Box::pin(way_back::verify(self))
     }
 
     /// Compares both sides record by record.

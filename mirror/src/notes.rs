@@ -57,8 +57,9 @@ impl StoredNotes {
         self.flaws(id).find(|flaw| flaw.kind() == kind)
     }
 
-    pub(crate) fn promoted_end(&self, id: PartitionId) -> Option<u64> {
-        self.of(&id.topic_id.0)?.promoted_ends.get(id.index as usize).copied()
+    /// The last accounts of all running mirrors.
+    pub(crate) fn reported_shortfalls(&self) -> impl Iterator<Item = &v1::MirrorShortfall> {
+        self.notes.values().flat_map(|notes| &notes.account).flat_map(|account| &account.shortfalls)
     }
 
     /// `None` if no mirror has copied the ACLs of this source.

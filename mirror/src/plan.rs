@@ -110,9 +110,13 @@ async fn add_topics(
     let (defaults, sizes) =
         (MirrorCalls(&mirror.client).defaults().await?, catalog::sizes(&mirror.source, layout).await.ok());
     let (mut needed, mut is_known) = (Vec::new(), sizes.is_some());
-    for (name, settings) in
-        catalog::settings(&mirror.source, layout, &[found.missing, topics::names(&found.mirrored)].concat())
-            .await?
+    for (name, settings) in catalog::settings(
+        &mirror.source,
+        layout,
+        &[found.missing, topics::names(&found.mirrored)].concat(),
+        None,
+    )
+    .await?
     {
         let Some(theirs) = layout.topics.get(&name) else { continue };
         let (partitions, mut leave_out) =

@@ -1,19 +1,21 @@
 //! `mirror promote`: opens mirrored topics for producers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream};
 use plimsoll_client::Client;
 use plimsoll_client::mirrors::MirrorCalls;
 use plimsoll_host::Host;
-use plimsoll_proto::ids::{PartitionId, TopicId};
-use plimsoll_proto::v1::{self, FlawKind};
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::v1::{self, FlawKind, MirrorNotes, TopicConfig, TopicInfo};
 use serde::Serialize;
 
 use crate::account::{self, Account, Extras, Kind, SourceView, State};
 use crate::commits::{self, Commits};
 use crate::error::{Trouble, first_lines};
-use crate::limits::{self, LimitLosses};
+use crate::limits::{self, Candidate};
 use crate::notes::{self, StoredNotes};
 use crate::source::logs;
 use crate::standing::Depth;
@@ -23,9 +25,10 @@ use crate::{Mirror, MirrorError, Selection, verify};
 
 /// The source must stand still for this long.
 const STILL: Duration = Duration::from_secs(2);
-/// Time that our leaders get to hear of the promotion.
+/// Time that our leaders get to tell their ends, and to hear of the promotion.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const AGAIN: Duration = Duration::from_millis(50);
+const AT_ONCE: usize = 64;
 
 /// The result of a promotion.
 #[derive(Debug, Default, Serialize)]
@@ -34,9 +37,11 @@ pub struct Promotion {
     pub topics: Vec<String>,
     /// The copy has all records and commits that are older than this. 0 if nothing is missing, `None` if it never was complete.
     pub age_ms: Option<u64>,
+    /// The same for each topic of a forced promotion, unless it never was complete.
+    pub ages_ms: BTreeMap<String, u64>,
     /// For people.
     pub warnings: Vec<String>,
-    /// The shortfalls that were accepted or noted. A forced promotion has the last reported ones among its warnings.
+    /// The shortfalls that were accepted or noted. A forced promotion has the mirror's last report among its warnings.
     pub shortfalls: Account,
 }
 
@@ -53,10 +58,6 @@ fn refuse_open(account: &Account) -> Result<(), MirrorError> {
     Err(MirrorError::NotReady(obstacles))
 }
 
-fn none_chosen() -> MirrorError {
-    MirrorError::NotReady(vec!["none of the chosen topics is mirrored".to_owned()])
-}
-
 /// Promotes without the source and without a mirror.
 ///
 /// # Errors
@@ -67,49 +68,95 @@ pub async fn promote_by_force(
     selection: &Selection,
     dry_run: bool,
 ) -> Result<Promotion, MirrorError> {
+    new_version(client).await?;
     let stored = StoredNotes::read(client).await?;
-    let image = client.metadata();
-    let mut promotion = Promotion { age_ms: Some(0), ..Promotion::default() };
-    let mut ids = BTreeSet::new();
-    for (id, topic) in &image.topics {
-        let account = stored.of(&id.0).and_then(|notes| notes.account.as_ref());
-        let reported = account.into_iter().flat_map(|account| &account.shortfalls);
-        let reported = reported.filter(|it| it.topic.is_empty() || selection.has(&it.topic));
-        promotion.warnings.extend(reported.map(|it| format!("{}: {}", it.id, it.detail)));
-        let Some(progress) = stored.progress(*id).filter(|_| selection.has(&topic.name)) else { continue };
-        let age_ms = stored.now_ms.saturating_sub(progress.complete_ms).max(1);
-        promotion.age_ms =
-            promotion.age_ms.filter(|_| progress.complete_ms > 0).map(|oldest| oldest.max(age_ms));
-        promotion.warnings.extend((progress.stopped_partitions > 0).then(|| progress.problem.clone()));
-        if topic.config != topic.acting_config() {
+    let candidates =
+        candidates(host, client, |topic| topic.config.filter(|_| selection.has(&topic.name))).await?;
+    let deletions = Box::pin(limits::find(host, client, selection, &candidates, None)).await;
+    refuse_open(&deletions.account)?;
+    let mut promotion = Promotion::of(&candidates, deletions.account);
+    for Candidate { id, topic, .. } in &candidates {
+        let Some(progress) = stored.progress(*id) else { continue };
+        if progress.complete_ms > 0 {
             promotion
-                .warnings
-                .push(format!("{}: its limits begin to delete records with the promotion", topic.name));
+                .ages_ms
+                .insert(topic.name.clone(), stored.now_ms.saturating_sub(progress.complete_ms).max(1));
         }
-        promotion.topics.push(topic.name.clone());
-        ids.insert(*id);
+        promotion.warnings.extend((progress.stopped_partitions > 0).then(|| progress.problem.clone()));
     }
-    if ids.is_empty() {
-        return Err(none_chosen());
-    }
-    promotion.topics.sort();
+    promotion.age_ms =
+        promotion.ages_ms.values().copied().max().filter(|_| promotion.ages_ms.len() == candidates.len());
+    let reported = stored.reported_shortfalls().filter(|it| it.topic.is_empty() || selection.has(&it.topic));
+    promotion.warnings.extend(reported.map(|it| format!("{}: {}", it.id, it.detail)));
     promotion.warnings = first_lines(promotion.warnings);
     if !dry_run {
-        promotion.warnings.extend(open(host, client, &ids).await?);
+        promotion.warnings.extend(open(host, client, &candidates, &deletions.moved_commits, None).await?);
     }
     Ok(promotion)
 }
 
-/// Promotes, and waits until the leaders know it. Before that they give producers a final error.
-async fn open(host: &Host, client: &Client, ids: &BTreeSet<TopicId>) -> Result<Vec<String>, MirrorError> {
-    let image = client.metadata();
-    let mut unaware = Vec::new();
-    for (id, topic) in image.topics.iter().filter(|(id, _)| ids.contains(id)) {
-        unaware.extend(topic.partitions.iter().map(|info| PartitionId { topic_id: *id, index: info.index }));
+impl Promotion {
+    fn of(candidates: &[Candidate], shortfalls: Account) -> Self {
+        let mut topics: Vec<String> = candidates.iter().map(|it| it.topic.name.clone()).collect();
+        topics.sort();
+        let told = shortfalls.iter().filter(|shortfall| shortfall.kind != Kind::Promoted);
+        Self { topics, warnings: told.map(ToString::to_string).collect(), shortfalls, ..Self::default() }
     }
-    let mut warnings = Vec::from_iter(Box::pin(note_ends(host, client, &unaware)).await.err());
-    let promoted = ids.iter().map(|id| id.to_bytes()).collect();
+}
+
+/// An empty entry. Its version makes our commits newer than all that a running mirror has read. It needs the permission for a
+/// promotion, so a dry run asks for it, too.
+async fn new_version(client: &Client) -> Result<u64, MirrorError> {
+    Ok(Box::pin(MirrorCalls(client).change(v1::ChangeMirrorsRequest::default())).await?)
+}
+
+/// The mirrored topics for which `config_of` tells the configuration after the promotion.
+async fn candidates(
+    host: &Host,
+    client: &Client,
+    config_of: impl Fn(&TopicInfo) -> Option<TopicConfig>,
+) -> Result<Vec<Candidate>, MirrorError> {
+    let image = client.metadata();
+    let mut all = Vec::new();
+    for (id, topic) in image.topics.iter().filter(|(_, topic)| topic.is_mirrored()) {
+        all.extend(config_of(topic).map(|config| Candidate {
+            id: *id,
+            topic: topic.clone(),
+            config,
+            ends: Vec::new(),
+        }));
+    }
+    let mut asked = Vec::new();
+    for id in all.iter().flat_map(Candidate::partitions) {
+        asked.push(async move { (id, Box::pin(client.partition_ends(id, None)).await.ok()) });
+    }
+    let answers = stream::iter(asked).buffer_unordered(AT_ONCE).take_until(host.clock.sleep(WAIT_MAX));
+    let ends: BTreeMap<_, _> = answers.collect().await;
+    for candidate in &mut all {
+        candidate.ends = candidate.partitions().map(|id| *ends.get(&id)?).collect();
+    }
+    refuse(Vec::from_iter(all.is_empty().then(|| "none of the chosen topics is mirrored".to_owned())))?;
+    Ok(all)
+}
+
+/// Promotes, and waits until the leaders know it. Before that they give producers a final error. Returns warnings.
+async fn open(
+    host: &Host,
+    client: &Client,
+    candidates: &[Candidate],
+    moved_commits: &Commits,
+    source: Option<&SourceView>,
+) -> Result<Vec<String>, MirrorError> {
+    refuse(commits::store(client, moved_commits, &Commits::new(), new_version(client).await?).await)?;
+    let mut warnings = Vec::new();
+    // A promotion must also work without its notes.
+    if let Err(why) = Box::pin(store_notes(client, candidates, source)).await {
+        warnings
+            .push(format!("`plimsoll mirror verify` can't tell later whether the source was used: {why}"));
+    }
+    let promoted = candidates.iter().map(|it| it.id.to_bytes()).collect();
     Box::pin(MirrorCalls(client).change(v1::ChangeMirrorsRequest { promoted, ..Default::default() })).await?;
+    let mut unaware: Vec<PartitionId> = candidates.iter().flat_map(Candidate::partitions).collect();
     let deadline = host.clock.now() + WAIT_MAX;
     while host.clock.now() < deadline {
         let results = target::send(client, unaware.iter().copied().map(Append::nothing).collect()).await;
@@ -126,31 +173,44 @@ async fn open(host: &Host, client: &Client, ids: &BTreeSet<TopicId>) -> Result<V
     Ok(warnings)
 }
 
-/// Stores the ends of the copies, so that a later account can tell our records from those that the source gets. A promotion
-/// must also work without them.
-async fn note_ends(host: &Host, client: &Client, partitions: &[PartitionId]) -> Result<(), String> {
-    let noting = async {
-        let mut all = Vec::new();
-        for topic in partitions.chunk_by(|one, next| one.topic_id == next.topic_id) {
-            let ends = topic.iter().map(|id| Box::pin(client.partition_ends(*id, None)));
-            let ends = futures::future::try_join_all(ends.collect::<Vec<_>>()).await?;
-            let promoted_ends = ends.iter().map(|ends| ends.high_watermark).collect();
-            all.push(v1::MirrorNotes { promoted_ends, ..notes::of_topic(topic[0].topic_id) });
-        }
-        Ok::<_, MirrorError>(notes::store(client, all).await?)
-    };
-    match host.clock.timeout(WAIT_MAX, noting).await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) | Err(_) => {
-            Err("the ends of the copy are not stored, so only `plimsoll mirror verify` can find later records in the source".to_owned())
+/// Stores the offsets at which both sides part, and the ends and commits of the source.
+async fn store_notes(
+    client: &Client,
+    candidates: &[Candidate],
+    source: Option<&SourceView>,
+) -> Result<(), String> {
+    let mut result = Ok(());
+    if source.is_some() {
+        result = client.metadata().feature_level.require(Feature::SourceAtPromotion).map_err(|it| it.message);
+    }
+    let source = source.filter(|_| result.is_ok());
+    let mut all = Vec::new();
+    for candidate in candidates {
+        let of_topic = notes::of_topic(candidate.id);
+        let Some(promoted_ends) =
+            candidate.ends.iter().map(|ends| ends.map(|it| it.high_watermark)).collect()
+        else {
+            result = Err(format!("not all leaders of {} have told their ends", candidate.topic.name));
+            continue;
+        };
+        let their_end = |id| Some(source?.ends.get(&id)?.as_ref().ok()?.end);
+        let source_ends = candidate.partitions().map(their_end).collect::<Option<_>>().unwrap_or_default();
+        all.push(MirrorNotes { promoted_ends, source_ends, ..of_topic.clone() });
+        for (group, commits) in source.iter().flat_map(|view| &view.commits) {
+            let offsets: Vec<u64> =
+                candidate.partitions().map(|id| commits.get(&id).map_or(0, |it| it.offset + 1)).collect();
+            if offsets.iter().any(|offset| *offset > 0) {
+                let source_commits = vec![v1::SourceCommits { group: group.clone(), offsets }];
+                all.push(MirrorNotes { source_commits, ..of_topic.clone() });
+            }
         }
     }
+    notes::store(client, all).await.map_err(|error| error.to_string()).and(result)
 }
 
 pub(crate) async fn promote(mirror: &Mirror, dry_run: bool) -> Result<Promotion, MirrorError> {
-    let Mirror { host, client, .. } = mirror;
-    // This entry makes our commits newer than all that the running mirror has read.
-    let version = if dry_run { 0 } else { MirrorCalls(client).change(Default::default()).await? };
+    let Mirror { host, client, selection, .. } = mirror;
+    let version = new_version(client).await?;
     let first = SourceView::read_patiently(mirror, true).await?;
     let still_until = host.clock.now() + STILL;
     let pairs = &first.topics.mirrored;
@@ -161,20 +221,10 @@ pub(crate) async fn promote(mirror: &Mirror, dry_run: bool) -> Result<Promotion,
         Extras { depth: Depth::LastRecords, offered: (!dry_run).then(Commits::new), ..Extras::default() };
     Box::pin(compare_doubted_keys(mirror, pairs, &mut extras)).await?;
     refuse_open(&account::settle(mirror, &first, &extras).await?)?;
-    if pairs.is_empty() {
-        return Err(none_chosen());
-    }
-    let mut commits = commits::within(&first.groups, pairs);
     if !dry_run {
+        let commits = commits::within(&first.groups, pairs);
         refuse(Box::pin(first.settings.follow(mirror, &first.layout)).await?)?;
-        refuse(Box::pin(target::follow_starts(mirror, pairs)).await)?;
         refuse(commits::store(client, &commits, &Commits::new(), version).await)?;
-    }
-    let LimitLosses { losses, empty_starts } = Box::pin(limits::find(mirror, pairs, &first.ends)).await;
-    if !dry_run {
-        let before = commits.clone();
-        commits::pass_empty_starts(&mut commits, &empty_starts);
-        refuse(commits::store(client, &commits, &before, version).await)?;
         extras.offered = Some(commits);
     }
 
@@ -182,24 +232,23 @@ pub(crate) async fn promote(mirror: &Mirror, dry_run: bool) -> Result<Promotion,
     let last = SourceView::read_patiently(mirror, true).await?;
     refuse(changes(&first, &last))?;
     // Our leaders are asked again, too. An election may have lost records.
-    let extras = Extras { limit_losses: losses, ..extras };
     let shortfalls = account::settle(mirror, &last, &extras).await?;
-    refuse_open(&shortfalls)?;
-    let is_whole = !shortfalls
-        .iter()
-        .any(|it| it.state == State::Accepted && ![Kind::Limits, Kind::Unread].contains(&it.kind));
-    let mut promotion = Promotion {
-        topics: topics::names(pairs),
-        age_ms: is_whole.then_some(0),
-        warnings: Vec::new(),
-        shortfalls,
-    };
-    let told = promotion.shortfalls.iter().filter(|shortfall| shortfall.kind != Kind::Promoted);
-    promotion.warnings = first_lines(told.map(ToString::to_string).collect());
+    let stored = StoredNotes::read(client).await?;
+    let names = BTreeSet::from_iter(topics::names(pairs));
+    let config_of =
+        |topic: &TopicInfo| names.get(&topic.name).and_then(|_| first.settings.followed(topic, &stored));
+    let candidates = candidates(host, client, config_of).await?;
+    let deletions = Box::pin(limits::find(host, client, selection, &candidates, Some(&last.ends))).await;
+    let is_whole = !shortfalls.iter().any(|it| it.state == State::Accepted);
+    let mut promotion = Promotion::of(&candidates, shortfalls.and(deletions.account));
+    refuse_open(&promotion.shortfalls)?;
+    promotion.age_ms = is_whole.then_some(0);
+    promotion.warnings = first_lines(promotion.warnings);
     if !dry_run {
+        refuse(Box::pin(follow_starts(client, &candidates, &last)).await)?;
         promotion
             .warnings
-            .extend(open(host, client, &pairs.iter().map(|pair| pair.id.topic_id).collect()).await?);
+            .extend(open(host, client, &candidates, &deletions.moved_commits, Some(&last)).await?);
         let after = logs::ends(&mirror.source, &last.topics.mirrored).await;
         for pair in last.topics.mirrored.iter().filter(|pair| has_grown(pair, &last.ends, &after)) {
             promotion.warnings.push(format!(
@@ -209,6 +258,21 @@ pub(crate) async fn promote(mirror: &Mirror, dry_run: bool) -> Result<Promotion,
         }
     }
     Ok(promotion)
+}
+
+/// Deletes the records that the source has deleted since the last round. Returns the problems.
+async fn follow_starts(client: &Client, candidates: &[Candidate], view: &SourceView) -> Vec<String> {
+    let ours: BTreeMap<_, _> = candidates.iter().flat_map(|it| it.partitions().zip(&it.ends)).collect();
+    let due = view.topics.mirrored.iter().filter_map(|pair| {
+        let ours = ours.get(&pair.id)?.as_ref()?;
+        let start = view.ends[&pair.id].as_ref().ok()?.start.min(ours.high_watermark);
+        (start > ours.log_start).then_some((pair, start))
+    });
+    let due: Vec<_> = due.collect();
+    let results = target::raise_starts(client, &due).await;
+    due.iter()
+        .filter_map(|(pair, _)| Some(format!("{pair}: {}", results[&pair.id].as_ref().err()?)))
+        .collect()
 }
 
 async fn compare_doubted_keys(
@@ -224,7 +288,7 @@ async fn compare_doubted_keys(
         flaws.map(|flaw| flaw.to).max()
     };
     let doubted: Vec<Pair> = pairs.iter().filter(|pair| doubted_to(pair.id).is_some()).cloned().collect();
-    for (id, compared) in verify::compare_all(mirror, &doubted).await? {
+    for (id, compared) in verify::compare_all(mirror, &doubted).await {
         if doubted_to(id) <= Some(compared.end) {
             extras.checked.insert(id, compared.checked);
         }

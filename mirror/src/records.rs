@@ -1,10 +1,12 @@
 //! Reads a partition on both sides, offset by offset.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_client::{Consumer, OnTrimmed, StartAt};
+use plimsoll_client::{Client, ConsumedRecord, Consumer, OnTrimmed, StartAt};
+use plimsoll_host::{Clock, Host};
 use plimsoll_proto::batch::{self, Limits, Record, RecordHeader};
 use plimsoll_proto::ids::Offset;
 
@@ -13,6 +15,11 @@ use crate::topics::Pair;
 use crate::{Mirror, rewrite};
 
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The last offsets that are compared. Some of them may be markers or gaps.
+const TAIL_OFFSETS: u64 = 8;
+const TAIL_BYTES: i32 = 64 << 10;
+/// For a reader of whole logs.
+pub(crate) const FETCH_BYTES: i32 = 1 << 20;
 
 /// The reason why a side can't be read now. It is never a difference.
 pub(crate) type ReadError = Box<dyn std::error::Error + Send + Sync>;
@@ -27,7 +34,7 @@ pub(crate) struct AtOffset {
 /// The committed records of both sides. After an error, it must be dropped.
 pub(crate) struct BothSides<'a> {
     theirs: SourceReader<'a>,
-    ours: OurReader<'a>,
+    ours: OurReader,
     their_next: Option<Record>,
     our_next: Option<Record>,
 }
@@ -37,20 +44,13 @@ impl<'a> BothSides<'a> {
     pub(crate) async fn open(
         mirror: &'a Mirror,
         pair: &'a Pair,
-        theirs: std::ops::Range<u64>,
+        theirs: Range<u64>,
         our_start: u64,
         fetch_bytes: i32,
     ) -> Result<Self, ReadError> {
-        let ours = OurReader::open(mirror, pair.name.as_str(), pair.id.index, our_start).await?;
-        let theirs = SourceReader {
-            mirror,
-            pair,
-            next: theirs.start,
-            end: theirs.end,
-            fetch_bytes,
-            batches: VecDeque::new(),
-            records: None,
-        };
+        let ours =
+            OurReader::open(&mirror.host, &mirror.client, &pair.name, pair.id.index, our_start).await?;
+        let theirs = SourceReader::new(mirror, pair, theirs, fetch_bytes);
         Ok(Self { theirs, ours, their_next: None, our_next: None })
     }
 
@@ -73,6 +73,37 @@ impl<'a> BothSides<'a> {
     }
 }
 
+/// The result of [`compare_tail`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tail {
+    Equal,
+    /// No offset has a record on both sides. Cleaning may have removed them.
+    Unknown,
+    DiffersAt(u64),
+}
+
+/// Compares the last records in a range that both sides have.
+pub(crate) async fn compare_tail(
+    mirror: &Mirror,
+    pair: &Pair,
+    common: Range<u64>,
+) -> Result<Tail, ReadError> {
+    let from = common.end.saturating_sub(TAIL_OFFSETS).max(common.start);
+    let mut tail = Tail::Unknown;
+    if from >= common.end {
+        return Ok(tail);
+    }
+    let mut both = BothSides::open(mirror, pair, from..common.end, from, TAIL_BYTES).await?;
+    while let Some(at) = both.next().await?.filter(|at| at.offset < common.end) {
+        match at.theirs.zip(at.ours) {
+            Some((one, other)) if one != other => return Ok(Tail::DiffersAt(at.offset)),
+            Some(_) => tail = Tail::Equal,
+            None => {}
+        }
+    }
+    Ok(tail)
+}
+
 /// The present leader and the ends of a partition in the source.
 pub(crate) async fn locate(mirror: &Mirror, pair: &Pair, is_retry: bool) -> Result<(Pair, Ends), ReadError> {
     let mut pair = pair.clone();
@@ -87,36 +118,38 @@ pub(crate) async fn locate(mirror: &Mirror, pair: &Pair, is_retry: bool) -> Resu
 }
 
 /// The committed records of one of our partitions, up to its present end.
-pub(crate) struct OurReader<'a> {
-    mirror: &'a Mirror,
+pub(crate) struct OurReader {
+    clock: Clock,
     /// `None` at the end.
     consumer: Option<Box<Consumer>>,
 }
 
-impl<'a> OurReader<'a> {
+impl OurReader {
     pub(crate) async fn open(
-        mirror: &'a Mirror,
+        host: &Host,
+        client: &Client,
         topic: &str,
         index: u32,
         from: u64,
     ) -> Result<Self, ReadError> {
-        let reader =
-            mirror.client.consumer(topic).partitions([index]).read_committed().on_trimmed(OnTrimmed::Fail);
+        let reader = client.consumer(topic).partitions([index]).read_committed().on_trimmed(OnTrimmed::Fail);
         let building = Box::pin(reader.start(StartAt::Offset(Offset::new(from)?)).until_fixed_end().build());
-        let consumer = mirror.host.clock.timeout(SILENCE_MAX, building).await.or(Err(SILENT))??;
-        Ok(Self { mirror, consumer: Some(Box::new(consumer)) })
+        let consumer = host.clock.timeout(SILENCE_MAX, building).await.or(Err(SILENT))??;
+        Ok(Self { clock: host.clock.clone(), consumer: Some(Box::new(consumer)) })
     }
 
-    pub(crate) async fn next(&mut self) -> Result<Option<Record>, ReadError> {
+    pub(crate) async fn next_consumed(&mut self) -> Result<Option<ConsumedRecord>, ReadError> {
         let Some(consumer) = &mut self.consumer else { return Ok(None) };
-        let Some(record) =
-            self.mirror.host.clock.timeout(SILENCE_MAX, consumer.next()).await.or(Err(SILENT))?
-        else {
+        let record = self.clock.timeout(SILENCE_MAX, consumer.next()).await.or(Err(SILENT))?.transpose()?;
+        if record.is_none() {
             self.consumer = None;
-            return Ok(None);
-        };
-        let record = record?;
-        Ok(Some(Record {
+        }
+        Ok(record)
+    }
+
+    /// As the records of the source.
+    pub(crate) async fn next(&mut self) -> Result<Option<Record>, ReadError> {
+        Ok(self.next_consumed().await?.map(|record| Record {
             offset: record.offset,
             timestamp_ms: record.timestamp_ms,
             key: record.key,
@@ -128,7 +161,8 @@ impl<'a> OurReader<'a> {
 
 const SILENT: &str = "its leader here does not answer";
 
-struct SourceReader<'a> {
+/// The committed records of a partition in the source.
+pub(crate) struct SourceReader<'a> {
     mirror: &'a Mirror,
     pair: &'a Pair,
     next: u64,
@@ -138,9 +172,21 @@ struct SourceReader<'a> {
     records: Option<batch::Records>,
 }
 
-impl SourceReader<'_> {
+impl<'a> SourceReader<'a> {
+    pub(crate) fn new(mirror: &'a Mirror, pair: &'a Pair, offsets: Range<u64>, fetch_bytes: i32) -> Self {
+        Self {
+            mirror,
+            pair,
+            next: offsets.start,
+            end: offsets.end,
+            fetch_bytes,
+            batches: VecDeque::new(),
+            records: None,
+        }
+    }
+
     /// It fetches only before `end`, but may have fetched more.
-    async fn next(&mut self) -> Result<Option<Record>, ReadError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Record>, ReadError> {
         loop {
             if let Some(record) = self.records.as_mut().and_then(Iterator::next) {
                 return Ok(Some(record?));

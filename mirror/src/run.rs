@@ -1,7 +1,8 @@
 //! `mirror run`: gives the partitions to lanes, copies commits in rounds, and reports.
 //!
 //! A round reads the commits, then the ends of all partitions. It stores the commits once the copy has passed all these ends. So
-//! after a failover, no job has consumed an input whose output is missing.
+//! after a failover, no job has consumed an input whose output is missing. Only then the copy deletes the records that the source had
+//! deleted before the round.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -27,7 +28,7 @@ use crate::patience::Patience;
 use crate::settings::{Keeping, TopicValues};
 use crate::source::{Layout, groups, locked, logs};
 use crate::topics::{self, Comparison, Pair};
-use crate::{Mirror, MirrorError, target};
+use crate::{Mirror, MirrorError, starts};
 
 /// While one lane of a broker appends, the others fetch.
 const LANES_A_BROKER: u32 = 3;
@@ -67,6 +68,8 @@ pub struct Progress {
 struct Round {
     version: u64,
     began_ms: u64,
+    /// They are older than the commits.
+    starts: BTreeMap<PartitionId, u64>,
     commits: Commits,
     ends: BTreeMap<PartitionId, u64>,
 }
@@ -85,6 +88,9 @@ struct Run {
     /// The last round that has ended. Its commits are in `stored`.
     finished: Option<Round>,
     slow_at: Duration,
+    /// The cluster time at which the run began, or at which the last round ended.
+    round_ended_ms: u64,
+    slow_starts_at: Duration,
     /// The problems of the last copy of settings and ACLs.
     slow_problems: Vec<String>,
     problems: Vec<String>,
@@ -128,6 +134,7 @@ pub(crate) async fn run(
             clock.sleep(LOOK_AGAIN).await;
         }
         Box::pin(run.finish_round()).await;
+        Box::pin(run.follow_starts()).await;
         Box::pin(run.keep_account()).await;
         tell(Box::pin(run.report()).await);
         clock.sleep_until(began + options.interval.min(Duration::from_secs(1))).await;
@@ -195,6 +202,8 @@ impl Run {
             stored: Commits::new(),
             finished: None,
             slow_at: Duration::ZERO,
+            round_ended_ms: listed.now_ms,
+            slow_starts_at: Duration::ZERO,
             slow_problems: Vec::new(),
             problems: Vec::new(),
             keeping: BTreeMap::new(),
@@ -224,8 +233,10 @@ impl Run {
         self.assign(&listed);
         let (pairs, mut ends) = (&self.topics.mirrored, BTreeMap::new());
         let found = logs::ends(&mirror.source, pairs).await;
+        let mut starts = BTreeMap::new();
         for pair in pairs {
             if let Ok(theirs) = found[&pair.id] {
+                starts.insert(pair.id, locked(&self.shared.ledger).of(pair.id).theirs.start);
                 locked(&self.shared.ledger).of(pair.id).observe(theirs, pair.keeps, listed.now_ms);
                 ends.insert(pair.id, theirs.end);
             }
@@ -236,6 +247,7 @@ impl Run {
             self.round = Some(Round {
                 version: listed.version,
                 began_ms: listed.now_ms,
+                starts,
                 commits: commits::within(&groups, pairs),
                 ends,
             });
@@ -263,8 +275,6 @@ impl Run {
                 self.slow_problems
                     .extend(acls.copy(mirror, &self.layout).await.err().map(|error| error.to_string()));
             }
-            let protected: Vec<Pair> = before.mirrored.into_iter().filter(|pair| pair.is_protected).collect();
-            self.slow_problems.extend(Box::pin(target::follow_starts(mirror, &protected)).await);
             // Otherwise the commits of an idle group would expire here.
             self.stored.clear();
             self.slow_at = mirror.host.clock.now() + SLOW_INTERVALS * self.shared.options.interval;
@@ -338,11 +348,31 @@ impl Run {
         if problems.is_empty() {
             self.stored.clone_from(&round.commits);
             self.rounds_moved_ms = self.surveyed_ms;
+            self.round_ended_ms = self.surveyed_ms;
             if self.finished.replace(round).is_none() {
                 self.account_at = Duration::ZERO;
             }
         }
         self.problems.extend(problems);
+    }
+
+    async fn follow_starts(&mut self) {
+        let now = self.shared.mirror.host.clock.now();
+        let period = SLOW_INTERVALS * self.shared.options.interval;
+        let mut pairs = self.topics.mirrored.clone();
+        if now < self.slow_starts_at {
+            // To move the start of a protected copy, its leader makes a dry run of the limits.
+            pairs.retain(|pair| !pair.is_protected);
+        } else {
+            self.slow_starts_at = now + period;
+            if Duration::from_millis(self.surveyed_ms.saturating_sub(self.round_ended_ms)) > period {
+                let overdue = starts::without_commits(&self.shared, &pairs, self.surveyed_ms).await;
+                starts::follow(&self.shared, &pairs, &overdue).await;
+            }
+        }
+        if let Some(round) = &self.finished {
+            starts::follow(&self.shared, &pairs, &round.starts).await;
+        }
     }
 
     /// Stores the partitions that have diverged, and now and then the account.

@@ -10,7 +10,8 @@ use plimsoll_kafka_terms::import;
 use plimsoll_kafka_terms::settings::{Source as Origin, describe};
 use plimsoll_proto::compaction::{CleaningSettings, is_cleaned};
 use plimsoll_proto::feature::Feature;
-use plimsoll_proto::topic::{BATCH_BYTES, KafkaSettings, USUAL_BATCH_BYTES_MAX};
+use plimsoll_proto::protection;
+use plimsoll_proto::topic::{BATCH_BYTES, KafkaSettings, USUAL_BATCH_BYTES_MAX, altered};
 use plimsoll_proto::v1::{self, TopicConfig, TopicInfo};
 use twox_hash::XxHash32;
 
@@ -63,6 +64,8 @@ fn is_local(name: &str) -> bool {
 
 /// Returns the values that come along, and the names of the topic's own settings that do not.
 pub(crate) fn portable(mirror: &Mirror, mut settings: Vec<SourceSetting>) -> (KafkaSettings, Vec<String>) {
+    // Nobody has chosen this value, so our default applies.
+    settings.retain(|it| it.is_own || it.name != "compression.type" || it.value != "producer");
     let most = batch_bytes_max(mirror);
     for setting in settings.iter_mut().filter(|setting| exceeds(setting, most)) {
         setting.value = most.to_string();
@@ -98,6 +101,19 @@ fn stored_checksum(topic: &TopicInfo, notes: &StoredNotes) -> Option<u32> {
     notes.of(&topic.topic_id)?.settings.filter(|stored| *stored != 0)
 }
 
+/// The configuration after the topic has got these values. `None` if it has them.
+fn with_values(ours: &TopicInfo, values: &KafkaSettings) -> Option<TopicConfig> {
+    altered(ours.config.as_ref()?, &import::change(ours, values).ok()??).ok()
+}
+
+/// True if somebody has changed the settings here, or if the protection of the topic refuses these values.
+fn keeps_own(ours: &TopicInfo, values: &KafkaSettings, notes: &StoredNotes) -> bool {
+    let is_refused =
+        |after| protection::allow_change(&ours.name, &ours.config.unwrap_or_default(), &after).is_err();
+    stored_checksum(ours, notes).is_some_and(|stored| stored != checksum(ours))
+        || with_values(ours, values).is_some_and(is_refused)
+}
+
 /// The portable settings of some topics of the source, or the reason why a topic has none.
 pub(crate) struct TopicValues {
     values: BTreeMap<String, Result<KafkaSettings, String>>,
@@ -109,7 +125,7 @@ impl TopicValues {
         layout: &Layout,
         names: &[String],
     ) -> Result<Self, MirrorError> {
-        let mut answers = catalog::settings(&mirror.source, layout, names).await?;
+        let mut answers = catalog::settings(&mirror.source, layout, names, None).await?;
         let values = names.iter().map(|name| {
             let values = match answers.remove(name) {
                 Some(answer) => {
@@ -134,11 +150,11 @@ impl TopicValues {
             .collect()
     }
 
-    /// The names of the settings that differ from the source, if somebody has changed the settings here.
+    /// The names of the settings that differ from the source, if the topic keeps its own.
     pub(crate) fn changed_here(&self, ours: &TopicInfo, notes: &StoredNotes) -> Result<Vec<String>, String> {
         let Some(values) = self.values.get(&ours.name) else { return Ok(Vec::new()) };
         let values = values.as_ref().map_err(String::clone)?;
-        if stored_checksum(ours, notes).is_none_or(|stored| stored == checksum(ours)) {
+        if !keeps_own(ours, values, notes) {
             return Ok(Vec::new());
         }
         let differs = |(name, value): &(&String, &String)| {
@@ -146,6 +162,13 @@ impl TopicValues {
             !matches!(import::change(ours, &one), Ok(None))
         };
         Ok(values.iter().filter(differs).map(|(name, _)| name.clone()).collect())
+    }
+
+    /// The configuration that a topic has after [`Self::follow`].
+    pub(crate) fn followed(&self, ours: &TopicInfo, notes: &StoredNotes) -> Option<TopicConfig> {
+        let values = self.values.get(&ours.name).and_then(|values| values.as_ref().ok());
+        let values = values.filter(|values| !keeps_own(ours, values, notes));
+        values.and_then(|values| with_values(ours, values)).or(ours.config)
     }
 
     /// Creates the topics, or gives them the settings and the partitions of the source. Returns the problems of single topics.
@@ -199,7 +222,7 @@ impl TopicValues {
             MirrorCalls(client).add_partitions(name, partitions).await?;
         }
         let noted = stored_checksum(ours, stored);
-        if noted.is_some_and(|noted| noted != checksum(ours)) {
+        if keeps_own(ours, values, stored) {
             let is_equal_again = matches!(import::change(ours, values), Ok(None));
             return if is_equal_again { note_checksum(mirror, name, noted).await } else { Ok(()) };
         }

@@ -5,15 +5,12 @@ use plimsoll_proto::v1::{CopyFlaw, FlawKind};
 
 use crate::error::{AFRESH, Trouble};
 use crate::notes::StoredNotes;
-use crate::records::{BothSides, ReadError};
+use crate::records::{self, Tail};
 use crate::source::logs::{self, Ends, Results};
 use crate::target::{self, Append, OurLog};
 use crate::topics::Pair;
 use crate::{Mirror, MirrorError};
 
-/// The last offsets that are compared. Some of them may be markers or gaps.
-const TAIL_OFFSETS: u64 = 8;
-const TAIL_BYTES: i32 = 64 << 10;
 const TAILS_AT_ONCE: usize = 8;
 
 /// A copy that is a beginning of its source.
@@ -124,9 +121,10 @@ impl Standing {
     }
 
     async fn with_equal_tail(self, mirror: &Mirror, pair: &Pair) -> Result<Self, Trouble> {
-        match self.first_difference(mirror, pair).await {
-            Ok(None) => Ok(self),
-            Ok(Some(offset)) => {
+        let common = self.ours.start.max(self.theirs.start)..self.ours.end.min(self.theirs.stable);
+        match records::compare_tail(mirror, pair, common).await {
+            Ok(Tail::Equal | Tail::Unknown) => Ok(self),
+            Ok(Tail::DiffersAt(offset)) => {
                 let why = format!(
                     "the source has truncated its log, and has another record at offset {offset} now; {AFRESH}"
                 );
@@ -134,22 +132,6 @@ impl Standing {
             }
             Err(error) => Err(Trouble::Passing(format!("its last records can't be compared: {error}"))),
         }
-    }
-
-    /// Cleaning may have removed a record on one side, so only two records can differ.
-    async fn first_difference(&self, mirror: &Mirror, pair: &Pair) -> Result<Option<u64>, ReadError> {
-        let to = self.ours.end.min(self.theirs.stable);
-        let from = to.saturating_sub(TAIL_OFFSETS).max(self.ours.start).max(self.theirs.start);
-        if from >= to {
-            return Ok(None);
-        }
-        let mut both = BothSides::open(mirror, pair, from..to, from, TAIL_BYTES).await?;
-        while let Some(at) = both.next().await?.filter(|at| at.offset < to) {
-            if at.theirs.zip(at.ours).is_some_and(|(one, other)| one != other) {
-                return Ok(Some(at.offset));
-            }
-        }
-        Ok(None)
     }
 }
 

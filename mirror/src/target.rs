@@ -10,9 +10,8 @@ use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::mirror::PARTS_MAX;
 use plimsoll_proto::v1::{self, Reason};
 
-use crate::Mirror;
 use crate::error::Trouble;
-use crate::source::logs::{self, Results};
+use crate::source::logs::Results;
 use crate::topics::Pair;
 
 /// A partition here, as its leader has told it.
@@ -70,20 +69,13 @@ pub(crate) async fn send(client: &Client, appends: Vec<Append>) -> Results<OurLo
     results
 }
 
-/// Deletes the records that the source has deleted. Returns the problems.
-pub(crate) async fn follow_starts(mirror: &Mirror, pairs: &[Pair]) -> Vec<String> {
-    let ours = send(&mirror.client, pairs.iter().map(Append::to).collect()).await;
-    let theirs = logs::ends(&mirror.source, pairs).await;
-    let appends = pairs.iter().filter_map(|pair| {
-        let ours = ours[&pair.id].as_ref().ok()?;
-        let log_start = theirs[&pair.id].as_ref().ok()?.start.min(ours.end);
-        (log_start > ours.start).then(|| Append { log_start, ..Append::to(pair) })
-    });
-    let results = send(&mirror.client, appends.collect()).await;
-    pairs
-        .iter()
-        .filter_map(|pair| Some(format!("{pair}: {}", results.get(&pair.id)?.as_ref().err()?)))
-        .collect()
+/// Deletes the records before these offsets, which must not lie behind the ends of the copies.
+pub(crate) async fn raise_starts(client: &Client, starts: &[(&Pair, u64)]) -> Results<OurLog> {
+    send(
+        client,
+        starts.iter().map(|(pair, start)| Append { log_start: *start, ..Append::to(pair) }).collect(),
+    )
+    .await
 }
 
 async fn to_node(client: &Client, spu: SpuId, parts: &[(PartitionId, v1::CopyPart)]) -> Results<OurLog> {

@@ -128,16 +128,11 @@ fn pair_up(image: &MetadataImage, layout: &Layout, selection: &Selection) -> Com
     for (id, ours) in image.topics.iter().filter(|(_, topic)| selection.has(&topic.name)) {
         let name = &ours.name;
         let theirs = layout.topics.get(name);
-        let Some(origin) = ours.mirror.as_ref().filter(|origin| origin.source_cluster == layout.cluster_id)
-        else {
+        if ours.mirror.as_ref().is_none_or(|origin| origin.source_cluster != layout.cluster_id) {
             found.taken.extend(theirs.map(|_| (name.clone(), TAKEN)));
             continue;
-        };
-        // A source may get ids for its topics with an upgrade.
-        let is_same = |it: &&SourceTopic| {
-            [it.id, Uuid::nil()].iter().any(|id| origin.source_topic_id == id.as_bytes()[..])
-        };
-        match (theirs.filter(is_same), ours.is_mirrored()) {
+        }
+        match (theirs.filter(|theirs| is_copy_of(ours, layout, theirs)), ours.is_mirrored()) {
             (Some(theirs), false) if theirs.leaders.len() > ours.partitions.len() => {
                 found.taken.push((name.clone(), GROWN_LATER));
             }
@@ -158,6 +153,14 @@ fn pair_up(image: &MetadataImage, layout: &Layout, selection: &Selection) -> Com
         }
     }
     found
+}
+
+/// True if our topic was made as a copy of theirs. A source may get ids for its topics with an upgrade.
+pub(crate) fn is_copy_of(ours: &TopicInfo, layout: &Layout, theirs: &SourceTopic) -> bool {
+    let origin = ours.mirror.as_ref().filter(|origin| origin.source_cluster == layout.cluster_id);
+    origin.is_some_and(|origin| {
+        [theirs.id, Uuid::nil()].iter().any(|id| origin.source_topic_id == id.as_bytes()[..])
+    })
 }
 
 pub(crate) fn pairs(topic_id: TopicId, ours: &TopicInfo, theirs: &SourceTopic) -> impl Iterator<Item = Pair> {

@@ -1,4 +1,4 @@
-//! `mirror verify`: the account, and a comparison of both sides record by record.
+//! `mirror verify`: the account, and a comparison of both sides record by record. Promoted topics are only in the account.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -8,14 +8,12 @@ use plimsoll_proto::ids::PartitionId;
 use serde::Serialize;
 
 use crate::account::{self, Account, Checked, Extras, Kind, SourceView, State};
-use crate::notes::StoredNotes;
 use crate::patience::Patience;
-use crate::records::{self, AtOffset, BothSides, ReadError};
+use crate::records::{self, AtOffset, BothSides, FETCH_BYTES, ReadError};
 use crate::topics::Pair;
 use crate::{Mirror, MirrorError};
 
 const AT_ONCE: usize = 8;
-const FETCH_BYTES: i32 = 1 << 20;
 
 /// The result of [`Mirror::verify`].
 #[derive(Debug, Default, Serialize)]
@@ -24,6 +22,8 @@ pub struct Verification {
     pub partitions: usize,
     /// Records that are equal on both sides.
     pub records: u64,
+    /// Promoted partitions. Their source is compared with its state at the promotion.
+    pub promoted_partitions: usize,
     /// Offsets of the source behind the end of the copy.
     pub not_copied: u64,
     /// Offsets that the source still has, but that this cluster has deleted.
@@ -47,8 +47,8 @@ pub(crate) async fn verify(mirror: &Mirror) -> Result<Verification, MirrorError>
         view = SourceView::read_patiently(mirror, false).await?;
     }
     let mut extras = Extras { needs_checks: true, ..Extras::default() };
-    let mut all = Verification::default();
-    for (id, compared) in compare_all(mirror, &view.topics.pairs()).await? {
+    let mut all = Verification { promoted_partitions: view.topics.promoted.len(), ..Verification::default() };
+    for (id, compared) in compare_all(mirror, &view.topics.mirrored).await {
         if let Checked::Equal(records) = compared.checked {
             all.partitions += 1;
             all.records += records;
@@ -58,10 +58,14 @@ pub(crate) async fn verify(mirror: &Mirror) -> Result<Verification, MirrorError>
         extras.checked.insert(id, compared.checked);
     }
     // The comparison may have taken hours.
-    all.shortfalls = account::settle_again(mirror, &view, &extras).await?;
-    let lasting = all.shortfalls.open().filter(|it| it.state == State::Lasting || it.kind == Kind::NotCopied);
-    all.differences = lasting.map(ToString::to_string).collect();
-    Ok(all)
+    Ok(all.with(account::settle_again(mirror, &view, &extras).await?))
+}
+
+impl Verification {
+    pub(crate) fn with(self, shortfalls: Account) -> Self {
+        let lasting = shortfalls.open().filter(|it| it.state == State::Lasting || it.kind == Kind::NotCopied);
+        Self { differences: lasting.map(ToString::to_string).collect(), shortfalls, ..self }
+    }
 }
 
 /// The result for one partition.
@@ -73,29 +77,23 @@ pub(crate) struct Compared {
     deleted_here: u64,
 }
 
-pub(crate) async fn compare_all(
-    mirror: &Mirror,
-    pairs: &[Pair],
-) -> Result<BTreeMap<PartitionId, Compared>, MirrorError> {
-    let notes = StoredNotes::read(&mirror.client).await?;
+pub(crate) async fn compare_all(mirror: &Mirror, pairs: &[Pair]) -> BTreeMap<PartitionId, Compared> {
     let mut checks = Vec::new();
     for pair in pairs {
-        let is_promoted = notes.progress(pair.id.topic_id).is_none();
-        let copied_to = notes.promoted_end(pair.id).filter(|_| is_promoted).unwrap_or(u64::MAX);
-        checks.push(async move { (pair.id, Box::pin(compare(mirror, pair, copied_to, is_promoted)).await) });
+        checks.push(async move { (pair.id, Box::pin(compare(mirror, pair)).await) });
     }
-    Ok(stream::iter(checks).buffer_unordered(AT_ONCE).collect().await)
+    stream::iter(checks).buffer_unordered(AT_ONCE).collect().await
 }
 
 /// Goes on after a lost connection, a new leader, or a deletion of the oldest records.
-async fn compare(mirror: &Mirror, pair: &Pair, copied_to: u64, is_promoted: bool) -> Compared {
-    let mut matcher = Matcher::new(pair.keeps.tombstones_ms.is_some(), copied_to);
+async fn compare(mirror: &Mirror, pair: &Pair) -> Compared {
+    let mut matcher = Matcher::new(pair.keeps.tombstones_ms.is_some());
     let mut compared = Compared { checked: Checked::Equal(0), end: 0, not_copied: 0, deleted_here: 0 };
     let mut patience = Patience::new(mirror);
     let mut is_retry = false;
     compared.checked = loop {
         let before = matcher.next;
-        match attempt(mirror, pair, &mut matcher, &mut compared, is_promoted, is_retry).await {
+        match attempt(mirror, pair, &mut matcher, &mut compared, is_retry).await {
             Ok(checked) => break checked,
             Err(_) if matcher.next > before => patience = Patience::new(mirror),
             Err(_) if patience.pause().await => {}
@@ -111,19 +109,17 @@ async fn attempt(
     pair: &Pair,
     matcher: &mut Matcher,
     compared: &mut Compared,
-    is_promoted: bool,
     is_retry: bool,
 ) -> Result<Checked, ReadError> {
     let ours = Box::pin(mirror.client.partition_ends(pair.id, None)).await?;
     let (pair, theirs) = Box::pin(records::locate(mirror, pair, is_retry)).await?;
-    if ours.high_watermark > theirs.end && !is_promoted {
+    if ours.high_watermark > theirs.end {
         // A new leader of the source may not know yet how far its log is committed.
         return Err(
             format!("the copy ends at {}, but the source at {}", ours.high_watermark, theirs.end).into()
         );
     }
-    compared.not_copied =
-        theirs.end.saturating_sub(ours.high_watermark.min(matcher.copied_to).max(theirs.start));
+    compared.not_copied = theirs.end.saturating_sub(ours.high_watermark.max(theirs.start));
     compared.deleted_here = ours.log_start.min(theirs.end).saturating_sub(theirs.start);
     matcher.narrow(ours.log_start.max(theirs.start)..ours.high_watermark.min(theirs.stable));
     if matcher.next >= matcher.end && matcher.unmatched().is_none() {
@@ -155,7 +151,6 @@ async fn attempt(
 /// Each side cleans at its own pace. So in a compacted topic, only the last value of each key must be on both.
 struct Matcher {
     is_compacted: bool,
-    copied_to: u64,
     next: u64,
     end: u64,
     equal: u64,
@@ -168,12 +163,11 @@ struct Matcher {
 }
 
 impl Matcher {
-    fn new(is_compacted: bool, copied_to: u64) -> Self {
+    fn new(is_compacted: bool) -> Self {
         Self {
             is_compacted,
-            copied_to,
             next: 0,
-            end: copied_to,
+            end: u64::MAX,
             equal: 0,
             hasher: RandomState::new(),
             unequal_keys: BTreeMap::new(),
@@ -256,7 +250,8 @@ mod tests {
                 headers: Vec::new(),
             })
         };
-        let mut matcher = Matcher::new(is_compacted, ours.len() as u64);
+        let mut matcher = Matcher::new(is_compacted);
+        matcher.narrow(0..ours.len() as u64);
         let all = (0..theirs.len() as u64).map(|offset| AtOffset {
             offset,
             theirs: record(theirs, offset),

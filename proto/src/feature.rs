@@ -123,6 +123,7 @@ macro_rules! features {
 features! {
     LargeBatches = 16, "a batch of more than 16 MiB";
     Adoption = 16, "taking over the disks of a former cluster";
+    SourceAtPromotion = 16, "storing the state of a mirror's source at the promotion";
     NamedGroups = 16, "naming the groups of a topic";
     FreshStore = 16, "starting the object store afresh";
     KeptExpired = 16, "keeping expired records in a recovery";

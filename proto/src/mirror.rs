@@ -2,7 +2,9 @@
 
 use crate::ids::TopicId;
 use crate::image::MetadataImage;
-use crate::v1::{ErrorDetail, MirrorProgress, OnPressure, Reason, TopicConfig, TopicInfo};
+use crate::v1::{
+    ErrorDetail, FlawKind, MirrorNotes, MirrorProgress, OnPressure, Reason, TopicConfig, TopicInfo,
+};
 
 /// Longest text of a problem in a report, in bytes.
 pub const PROBLEM_BYTES_MAX: usize = 400;
@@ -16,6 +18,9 @@ const SILENCE_MS_MAX: u64 = 300_000;
 const STILL_MS_MAX: u64 = 300_000;
 /// Most shortfalls of a stored account.
 pub const SHORTFALLS_MAX: usize = 50;
+/// A setting of a promoted topic that Kafka clients get only if they ask for it by name. Its value has the id of the source, the id
+/// of the topic there, and [`MirrorNotes::parting_offsets`], with a space between two of them.
+pub const PARTED_AT: &str = "plimsoll.parted.at";
 
 impl TopicInfo {
     /// True while only a mirror may append.
@@ -74,6 +79,20 @@ pub fn shortened(text: &str) -> String {
 /// As [`TopicInfo::is_mirrored`]; false for an unknown topic.
 pub fn is_mirrored(image: &MetadataImage, topic: TopicId) -> bool {
     image.topics.get(&topic).is_some_and(TopicInfo::is_mirrored)
+}
+
+impl MirrorNotes {
+    /// For each partition of a promoted topic, the offset before which its records came from the source. It is 0 if the source
+    /// had replaced some of them. Empty if the promotion has stored no ends.
+    pub fn parting_offsets(&self) -> Vec<u64> {
+        let mut offsets = self.promoted_ends.clone();
+        for flaw in self.flaws.iter().filter(|flaw| flaw.kind() == FlawKind::Diverged) {
+            if let Some(offset) = offsets.get_mut(flaw.partition as usize) {
+                *offset = 0;
+            }
+        }
+        offsets
+    }
 }
 
 impl MirrorProgress {

@@ -162,6 +162,7 @@ mod long_seeds {
             "the recovered cluster has",
             "mirrored records of inbound/0",
             "mirrored records of t/1",
+            "the fail-back has kept every record",
             "the queue is worked off",
             "Kafka clients have copied each record once",
             "aged records were deleted, none early",

@@ -58,6 +58,12 @@ impl Notes {
         kept.settings = new.settings.or(kept.settings);
         if new.promoted_ends.len() == topic.partitions.len() {
             kept.promoted_ends.clone_from(&new.promoted_ends);
+            kept.source_ends.clone_from(&new.source_ends);
+            kept.source_commits.clear();
+        }
+        for commits in &new.source_commits {
+            kept.source_commits.retain(|kept| kept.group != commits.group);
+            kept.source_commits.push(commits.clone());
         }
         if let Some(account) = &new.account {
             kept.account = Some(account.clone()).filter(|account| !account.shortfalls.is_empty());
@@ -124,6 +130,30 @@ mod tests {
         assert_eq!(add(FlawKind::EqualKeys, 0, 29), [(FlawKind::DoubtedKeys, 5, 30)]);
         assert_eq!(add(FlawKind::StaleKeys, 3, 30), [(FlawKind::StaleKeys, 3, 30)]);
         assert_eq!(add(FlawKind::EqualKeys, 0, 99), [(FlawKind::StaleKeys, 3, 30)]);
+    }
+
+    #[test]
+    fn a_forced_promotion_forgets_the_source_of_an_earlier_attempt() {
+        let mut cluster = Cluster::of(1);
+        let Change::CreateTopic(mut entry) = topic("copy", TOPIC, &[&[1]], 1) else { unreachable!() };
+        entry.mirror = Some(Box::default());
+        cluster.done(Change::CreateTopic(entry));
+        let mut note = |promoted_ends: &[u64], source_ends: &[u64], groups: &[&str]| {
+            let commits = |group: &&str| v1::SourceCommits { group: (*group).to_owned(), offsets: vec![4] };
+            let notes = vec![v1::MirrorNotes {
+                topic_id: TOPIC.to_bytes(),
+                promoted_ends: promoted_ends.to_vec(),
+                source_ends: source_ends.to_vec(),
+                source_commits: groups.iter().map(commits).collect(),
+                ..Default::default()
+            }];
+            cluster.done(Change::ChangeMirrors(v1::ChangeMirrorsRequest { notes, ..Default::default() }));
+            let kept = mirrors::notes(&cluster.state).unwrap().of("copy").unwrap();
+            (kept.source_ends.clone(), kept.source_commits.len())
+        };
+        assert_eq!(note(&[9], &[9], &["a"]), (vec![9], 1));
+        assert_eq!(note(&[], &[], &["a", "b"]), (vec![9], 2));
+        assert_eq!(note(&[12], &[], &[]), (vec![], 0));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Requests of `plimsoll mirror`.
 
 use plimsoll_proto::access::{Resource, Scope};
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::mirror::CLUSTER_BYTES_MAX;
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use prost::Message as _;
@@ -59,6 +60,10 @@ pub(super) async fn change(
 ) -> Result<v1::ChangeMirrorsResponse, ErrorDetail> {
     if request.encoded_len() > REQUEST_BYTES_MAX {
         return Err(answer::invalid("the request is larger than 256 KiB; choose fewer topics"));
+    }
+    if request.notes.iter().any(|notes| notes.source_ends.len() + notes.source_commits.len() > 0) {
+        let level = shared.current().await?.state.feature_level();
+        level.require(Feature::SourceAtPromotion).map_err(|detail| *detail)?;
     }
     Ok(v1::ChangeMirrorsResponse { version: shared.change(Change::ChangeMirrors(request)).await?.0 })
 }

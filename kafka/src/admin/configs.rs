@@ -14,12 +14,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::access::Resource;
+use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::mirror::PARTED_AT;
 use plimsoll_proto::settings::kafka::named;
-use plimsoll_proto::v1::Reason;
+use plimsoll_proto::v1::{ListMirrorsRequest, ListMirrorsResponse, Reason};
 use plimsoll_proto::{remote, topic};
 
-use super::settings::catalog::shown;
+use super::settings::catalog::{Kind, shown};
 use super::settings::{self, Setting, Settings, Source};
 use super::{Refused, cluster_settings, code_and_message, each_once, node_settings, topics};
 use crate::broker::Broker;
@@ -44,15 +46,32 @@ const KINDS: i16 = 3;
 /// Attempts to change a topic while other clients change it, too.
 const ATTEMPTS: u32 = 10;
 
-pub(crate) fn describe(
+pub(crate) async fn describe(
     broker: &Broker,
     sight: &Sight,
     request: DescribeConfigsRequest,
     version: i16,
 ) -> DescribeConfigsResponse {
     let synonyms = request.include_synonyms;
+    let wants_parting = |resource: &DescribeConfigsResource| {
+        resource.resource_type == TOPIC
+            && resource.configuration_keys.iter().flatten().any(|key| **key == *PARTED_AT)
+    };
+    let mut mirrors = Ok(ListMirrorsResponse::default());
+    if request.resources.iter().any(wants_parting) {
+        let ask = broker
+            .controllers
+            .call(|mut admin| async move { admin.list_mirrors(ListMirrorsRequest {}).await });
+        mirrors = Box::pin(ask).await;
+    }
     let one = |resource: DescribeConfigsResource| {
         let mut found = settings_of(broker, sight, resource.resource_type, &resource.resource_name);
+        match (&mut found, &mirrors) {
+            _ if !wants_parting(&resource) => {}
+            (Ok(all), Ok(mirrors)) => all.extend(parting(&broker.image(), &resource.resource_name, mirrors)),
+            (_, Err(detail)) => found = Err(detail.clone().into()),
+            (Err(_), Ok(_)) => {}
+        }
         // An empty list asks for all settings, too.
         let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
         if let (Ok(all), Some(keys)) = (&mut found, keys) {
@@ -61,6 +80,17 @@ pub(crate) fn describe(
         described_response(resource, found, synonyms, version)
     };
     DescribeConfigsResponse::default().with_results(request.resources.into_iter().map(one).collect())
+}
+
+/// [`PARTED_AT`]. With it, `mirror recopy` at the former source finds the records that never came here.
+fn parting(image: &MetadataImage, name: &str, mirrors: &ListMirrorsResponse) -> Option<Setting> {
+    let topic = image.topic_by_name(name).filter(|topic| !topic.is_mirrored())?;
+    let origin = topic.mirror.as_ref()?;
+    let notes = mirrors.notes.iter().find(|notes| notes.topic_id == topic.topic_id)?;
+    let offsets: String = notes.parting_offsets().iter().map(|offset| format!(" {offset}")).collect();
+    let value =
+        format!("{} {}{offsets}", origin.source_cluster, TopicId::from_slice(&origin.source_topic_id).ok()?);
+    Some(Setting { name: PARTED_AT, value, source: Source::StartOfNode, kind: Kind::Text })
 }
 
 fn settings_of(broker: &Broker, sight: &Sight, kind: i8, name: &str) -> Result<Vec<Setting>, Refused> {

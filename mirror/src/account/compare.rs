@@ -30,7 +30,6 @@ pub(crate) enum TopicFact {
     CompactedHere,
     /// The names of the settings that differ.
     OwnSettings(Vec<String>),
-    Promoted,
 }
 
 #[derive(Clone, Debug)]
@@ -38,11 +37,9 @@ pub(crate) struct PartitionFacts {
     pub(crate) topic: String,
     pub(crate) index: u32,
     pub(crate) logs: Logs,
-    pub(crate) stage: Stage,
     pub(crate) flaws: Vec<CopyFlaw>,
     /// `None` if nobody has compared the records.
     pub(crate) checked: Option<Checked>,
-    pub(crate) limit_loss: Option<LimitLoss>,
 }
 
 #[derive(Clone, Debug)]
@@ -50,13 +47,6 @@ pub(crate) enum Logs {
     Known { theirs: Ends, ours: Range<u64> },
     Stopped(String),
     Unknown(String),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
-    Mirrored,
-    /// With the end of the copy at that time, if it is stored.
-    Promoted(Option<u64>),
 }
 
 /// The result of a comparison of all records.
@@ -68,18 +58,13 @@ pub(crate) enum Checked {
     Unknown(String),
 }
 
-/// The records that our limits delete after a promotion.
-#[derive(Clone, Debug)]
-pub(crate) enum LimitLoss {
-    Offsets(Range<u64>),
-    Unknown,
-}
-
 pub(crate) enum GroupFact {
     /// The source does not let the mirror read the group. True if `--groups` names it.
     Hidden(bool),
     /// With the reason.
     InvalidName(String),
+    /// The group has commits in a copy, but the source has no such group.
+    OnlyHere,
     Unknown(String),
 }
 
@@ -90,10 +75,8 @@ pub(crate) struct CommitFacts {
     pub(crate) index: u32,
     pub(crate) theirs: u64,
     pub(crate) ours: Option<u64>,
-    /// True if no mirror will bring this commit: it was offered already, or its topic is promoted.
+    /// True if no mirror will bring this commit, because it was offered already.
     pub(crate) is_final: bool,
-    /// The offsets that our limits delete after a promotion.
-    pub(crate) doomed: Range<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +97,7 @@ pub(crate) enum AclState {
 }
 
 pub(crate) fn compare(facts: &Facts, accepted: &[Acceptance]) -> Account {
-    let mut entries = Entries { accepted, all: Vec::new() };
+    let mut entries = Entries::new(accepted);
     for (name, fact) in &facts.topics {
         entries.topic(name, fact);
     }
@@ -128,32 +111,51 @@ pub(crate) fn compare(facts: &Facts, accepted: &[Acceptance]) -> Account {
         entries.commit(commit);
     }
     entries.acls(&facts.acls, facts.copies_acls);
-    entries.all.sort_by_key(|shortfall| (shortfall.state, shortfall.kind));
-    Account(entries.all)
+    entries.finish()
 }
 
 /// The thing that a shortfall is about.
-#[derive(Clone, Copy, Default)]
-struct Subject<'a> {
-    name: &'a str,
-    topic: &'a str,
-    group: &'a str,
+#[derive(Clone, Copy)]
+pub(crate) enum Subject<'a> {
+    Topic(&'a str),
+    Partition(&'a str, u32),
+    Group(&'a str),
+    /// A group, and a partition.
+    Commit(&'a str, &'a str, u32),
+    /// With its checksum.
+    Acl(u64),
 }
 
-struct Entries<'a> {
+/// An account that is being written.
+pub(crate) struct Entries<'a> {
     accepted: &'a [Acceptance],
     all: Vec<Shortfall>,
 }
 
-fn offsets(range: Range<u64>) -> String {
+/// A range for people.
+pub(crate) fn offsets(range: Range<u64>) -> String {
     format!("the offsets {} to {}", range.start, range.end.saturating_sub(1))
 }
 
-impl Entries<'_> {
-    fn add(&mut self, kind: Kind, subject: Subject<'_>, state: State, detail: impl Into<String>) {
-        let Subject { name, topic, group } = subject;
+impl<'a> Entries<'a> {
+    pub(crate) fn new(accepted: &'a [Acceptance]) -> Self {
+        Self { accepted, all: Vec::new() }
+    }
+
+    pub(crate) fn finish(self) -> Account {
+        Account::default().and(Account(self.all))
+    }
+
+    pub(crate) fn add(&mut self, kind: Kind, subject: Subject<'_>, state: State, detail: impl Into<String>) {
+        let (name, topic, group) = match subject {
+            Subject::Topic(topic) => (topic.to_owned(), topic, ""),
+            Subject::Partition(topic, index) => (format!("{topic}/{index}"), topic, ""),
+            Subject::Group(group) => (group.to_owned(), "", group),
+            Subject::Commit(group, topic, index) => (format!("{group}@{topic}/{index}"), topic, group),
+            Subject::Acl(checksum) => (format!("{checksum:016x}"), "", ""),
+        };
         let is_accepted =
-            state != State::Noted && self.accepted.iter().any(|it| it.covers(kind, name, topic));
+            state != State::Noted && self.accepted.iter().any(|it| it.covers(kind, &name, topic));
         self.all.push(Shortfall {
             id: format!("{}:{name}", kind.name()),
             state: if is_accepted { State::Accepted } else { state },
@@ -185,24 +187,18 @@ impl Entries<'_> {
                 Kind::OwnSettings,
                 State::Noted,
                 format!(
-                    "its settings were changed here, so the mirror leaves them alone; these differ: {}",
+                    "its settings were changed or are protected here, so the mirror leaves them alone; these differ: {}",
                     names.join(", ")
                 ),
             ),
-            TopicFact::Promoted => (
-                Kind::Promoted,
-                State::Noted,
-                format!("it is promoted, so the mirror no longer copies it; {AFRESH}"),
-            ),
         };
-        self.add(kind, Subject { name, topic: name, group: "" }, state, detail);
+        self.add(kind, Subject::Topic(name), state, detail);
     }
 
     fn partition(&mut self, facts: &PartitionFacts) {
-        let name = format!("{}/{}", facts.topic, facts.index);
-        let subject = Subject { name: &name, topic: &facts.topic, group: "" };
+        let subject = Subject::Partition(&facts.topic, facts.index);
         match &facts.logs {
-            Logs::Known { theirs, ours } => self.ends(subject, facts.stage, *theirs, ours),
+            Logs::Known { theirs, ours } => self.ends(subject, *theirs, ours),
             Logs::Stopped(why) => self.add(Kind::Stopped, subject, State::Lasting, why),
             Logs::Unknown(why) => self.add(Kind::Unknown, subject, State::Passing, why),
         }
@@ -221,88 +217,47 @@ impl Entries<'_> {
         for flaw in &facts.flaws {
             self.flaw(subject, flaw, facts);
         }
-        match &facts.limit_loss {
-            Some(LimitLoss::Offsets(range)) => {
-                let detail = format!(
-                    "after the promotion, the limits of the topic delete {}, which the source still has; raise them here with `plimsoll topic alter`",
-                    offsets(range.clone())
-                );
-                self.add(Kind::Limits, subject, State::Lasting, detail);
-            }
-            Some(LimitLoss::Unknown) => {
-                self.add(
-                    Kind::Unknown,
-                    subject,
-                    State::Passing,
-                    "not all replicas tell what the limits would delete",
-                );
-            }
-            None => {}
-        }
     }
 
-    fn ends(&mut self, subject: Subject<'_>, stage: Stage, theirs: Ends, ours: &Range<u64>) {
-        let copied_to = match stage {
-            Stage::Promoted(Some(end)) => end.min(ours.end),
-            Stage::Promoted(None) | Stage::Mirrored => ours.end,
-        };
-        let deleted = theirs.start..ours.start.min(theirs.end).min(copied_to);
+    fn ends(&mut self, subject: Subject<'_>, theirs: Ends, ours: &Range<u64>) {
+        let deleted = theirs.start..ours.start.min(theirs.end);
         if !deleted.is_empty() {
-            let detail = format!("the source still has {}, which this cluster has deleted", offsets(deleted));
-            match stage {
-                Stage::Mirrored => {
-                    self.add(Kind::DeletedHere, subject, State::Lasting, format!("{detail}; {AFRESH}"))
-                }
-                Stage::Promoted(_) => self.add(Kind::DeletedHere, subject, State::Noted, detail),
-            }
-        }
-        let lacking = copied_to..theirs.end;
-        if !lacking.is_empty() && stage != Stage::Mirrored {
             let detail = format!(
-                "the source has got {} after the promotion, and no mirror copies them; look for a producer that still writes there",
-                offsets(lacking)
+                "the source still has {}, which this cluster has deleted; {AFRESH}",
+                offsets(deleted)
             );
-            self.add(Kind::WrittenLater, subject, State::Lasting, detail);
-        } else if !lacking.is_empty() {
-            let why = if copied_to >= theirs.stable {
+            self.add(Kind::DeletedHere, subject, State::Lasting, detail);
+        }
+        if ours.end < theirs.end {
+            let why = if ours.end >= theirs.stable {
                 "a transaction is open"
             } else {
                 "see `plimsoll mirror status`"
             };
-            let detail = format!("the copy ends at {copied_to}, and the source at {}; {why}", theirs.end);
+            let detail = format!("the copy ends at {}, and the source at {}; {why}", ours.end, theirs.end);
             self.add(Kind::Behind, subject, State::Passing, detail);
-        }
-        if copied_to < ours.end {
-            self.add(
-                Kind::Promoted,
-                subject,
-                State::Noted,
-                format!("{} were written here", offsets(copied_to..ours.end)),
-            );
         }
     }
 
     fn flaw(&mut self, subject: Subject<'_>, flaw: &CopyFlaw, facts: &PartitionFacts) {
         let range = offsets(flaw.from..flaw.to);
-        // A promotion has accepted the flaws from before it.
-        let or_noted = |state| if facts.stage == Stage::Mirrored { state } else { State::Noted };
         match (flaw.kind(), &facts.checked) {
             (FlawKind::Skipped, _) => {
                 let detail = format!("the source deleted records among {range} before they were copied");
                 self.add(Kind::Skipped, subject, State::Noted, detail);
             }
             (FlawKind::Diverged, _) if !matches!(facts.logs, Logs::Stopped(_)) => {
-                self.add(Kind::Stopped, subject, or_noted(State::Lasting), crate::standing::diverged(flaw));
+                self.add(Kind::Stopped, subject, State::Lasting, crate::standing::diverged(flaw));
             }
             (FlawKind::DoubtedKeys, None) => {
                 let detail =
                     "the copy took longer than delete.retention.ms, and its keys are not compared yet";
-                self.add(Kind::StaleKeys, subject, or_noted(State::Passing), detail);
+                self.add(Kind::StaleKeys, subject, State::Passing, detail);
             }
             (FlawKind::StaleKeys, None) => {
                 let detail =
                     "the copy keeps keys whose tombstones it has missed; `plimsoll mirror verify` names one";
-                self.add(Kind::StaleKeys, subject, or_noted(State::Lasting), detail);
+                self.add(Kind::StaleKeys, subject, State::Lasting, detail);
             }
             (FlawKind::DoubtedKeys | FlawKind::StaleKeys, Some(_))
             | (FlawKind::Diverged | FlawKind::EqualKeys | FlawKind::Unspecified, _) => {}
@@ -310,7 +265,7 @@ impl Entries<'_> {
     }
 
     fn group(&mut self, name: &str, fact: &GroupFact) {
-        let subject = Subject { name, topic: "", group: name };
+        let subject = Subject::Group(name);
         match fact {
             GroupFact::Hidden(is_chosen) => {
                 let state = if *is_chosen { State::Lasting } else { State::Noted };
@@ -318,14 +273,17 @@ impl Entries<'_> {
                 self.add(Kind::Group, subject, state, detail);
             }
             GroupFact::InvalidName(why) => self.add(Kind::Group, subject, State::Lasting, why),
+            GroupFact::OnlyHere => {
+                let detail = "the source has no such group, but it keeps its offsets here; `plimsoll group delete` removes them";
+                self.add(Kind::Commit, subject, State::Noted, detail);
+            }
             GroupFact::Unknown(why) => self.add(Kind::Unknown, subject, State::Passing, why),
         }
     }
 
     fn commit(&mut self, facts: &CommitFacts) {
-        let CommitFacts { group, topic, index, theirs, ours, is_final, doomed } = facts;
-        let name = format!("{group}@{topic}/{index}");
-        let subject = Subject { name: &name, topic, group };
+        let CommitFacts { group, topic, index, theirs, ours, is_final } = facts;
+        let subject = Subject::Commit(group, topic, *index);
         let both = match ours {
             Some(ours) => format!("the group is at offset {ours} here, and at {theirs} in the source"),
             None => format!("the group has no commit here, and is at offset {theirs} in the source"),
@@ -339,14 +297,6 @@ impl Entries<'_> {
             let why = "the mirror has not copied the commit yet, or the group has one of its own here";
             self.add(Kind::Commit, subject, State::Passing, format!("{both}; {why}"));
         }
-        let unread = doomed.start.max(*theirs).max(ours.unwrap_or(0))..doomed.end;
-        if !unread.is_empty() {
-            let detail = format!(
-                "after the promotion, the limits of the topic delete {}, which the group has not read; let it read on in the source, or raise them here",
-                offsets(unread)
-            );
-            self.add(Kind::Unread, subject, State::Lasting, detail);
-        }
     }
 
     fn acls(&mut self, acls: &[AclFact], are_copied: bool) {
@@ -355,24 +305,21 @@ impl Entries<'_> {
                 AclState::RemovedHere => {
                     (Kind::Acl, State::Noted, format!("{text}: it was removed here, and stays away"))
                 }
-                AclState::RemovedThere => (
-                    Kind::Acl,
-                    State::Noted,
-                    format!("{text}: the source has removed it, but it still acts here"),
-                ),
                 _ if !are_copied => {
                     (Kind::Acl, State::Noted, format!("{text}: no mirror copies ACLs at present"))
                 }
+                AclState::RemovedThere => (
+                    Kind::Acl,
+                    State::Lasting,
+                    format!(
+                        "{text}: the source has removed it, but it still acts here; see `plimsoll acl remove`"
+                    ),
+                ),
                 AclState::Pending => (Kind::Acl, State::Passing, format!("{text}: it is not copied yet")),
                 AclState::Refused => (Kind::Acl, State::Lasting, text.clone()),
                 AclState::Unknown => (Kind::Unknown, State::Passing, text.clone()),
             };
-            self.add(
-                kind,
-                Subject { name: &format!("{checksum:016x}"), ..Subject::default() },
-                state,
-                detail,
-            );
+            self.add(kind, Subject::Acl(*checksum), state, detail);
         }
     }
 }

@@ -5,6 +5,7 @@
 //! ```
 
 mod compare;
+mod promoted;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,7 @@ use plimsoll_proto::mirror::{SHORTFALLS_MAX, shortened};
 use plimsoll_proto::v1;
 use serde::Serialize;
 
-pub(crate) use self::compare::{AclFact, AclState, Checked, LimitLoss};
+pub(crate) use self::compare::{AclFact, AclState, Checked, Entries, Subject, offsets};
 pub(crate) use self::survey::{Extras, SourceView, account, settle, settle_again};
 
 macro_rules! kinds {
@@ -47,6 +48,8 @@ kinds! {
     Differs "differs",
     /// A producer has written to the source after the promotion.
     WrittenLater "written-later",
+    /// The promotion has not stored the state of the source.
+    CannotTell "cannot-tell",
     /// The source still has records that this cluster has deleted.
     DeletedHere "deleted-here",
     /// Only this side cleans the topic.
@@ -71,7 +74,7 @@ kinds! {
     Unknown "unknown",
     /// The source deleted records before they were copied.
     Skipped "skipped",
-    /// Somebody has changed the settings of the copy.
+    /// The copy keeps settings of its own.
     OwnSettings "own-settings",
     /// The mirror no longer copies the topic.
     Promoted "promoted",
@@ -187,6 +190,13 @@ impl Account {
     /// True if a running mirror can't complete the copy.
     pub fn has_lasting(&self) -> bool {
         self.iter().any(|shortfall| shortfall.state == State::Lasting)
+    }
+
+    /// Both accounts as one.
+    pub(crate) fn and(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self.0.sort_by_key(|shortfall| (shortfall.state, shortfall.kind));
+        self
     }
 
     /// Leaves out what a running mirror will close.

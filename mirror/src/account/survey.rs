@@ -1,22 +1,24 @@
 //! Asks both sides for the facts of an account.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use plimsoll_proto::compaction::is_cleaned;
 use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::v1::MirrorNotes;
 
-use super::compare::{CommitFacts, Facts, GroupFact, Logs, PartitionFacts, Stage, TopicFact, compare};
-use super::{Account, Checked, LimitLoss};
+use super::compare::{CommitFacts, Facts, GroupFact, Logs, PartitionFacts, TopicFact, compare};
+use super::promoted::{self, SourceNow};
+use super::{Account, Checked, Entries};
 use crate::commits::{self, Commits};
 use crate::error::Trouble;
 use crate::notes::StoredNotes;
 use crate::patience::Patience;
 use crate::settings::TopicValues;
-use crate::source::Layout;
 use crate::source::groups::{self, SourceGroups};
 use crate::source::logs::{self, Ends, Results};
+use crate::source::{Layout, catalog};
 use crate::standing::{self, Depth};
 use crate::topics::{self, Comparison, Pair};
 use crate::{Mirror, MirrorError, acls};
@@ -35,6 +37,8 @@ pub(crate) struct SourceView {
     pub(crate) commits: Commits,
     pub(crate) ends: Results<Ends>,
     pub(crate) settings: TopicValues,
+    /// Topics that the mirror should copy, but may not read.
+    forbidden: Vec<String>,
 }
 
 /// The facts that only some commands have.
@@ -42,9 +46,8 @@ pub(crate) struct SourceView {
 pub(crate) struct Extras {
     pub(crate) depth: Depth,
     pub(crate) checked: BTreeMap<PartitionId, Checked>,
-    /// True if a partition whose records nobody has compared is a shortfall.
+    /// True if a partition that can't be compared with the source is a shortfall.
     pub(crate) needs_checks: bool,
-    pub(crate) limit_losses: BTreeMap<PartitionId, LimitLoss>,
     /// Commits that our coordinators have got. They stand in for those of the mirrored topics.
     pub(crate) offered: Option<Commits>,
     /// Present in a running mirror, which knows its own stops: true if it copies ACLs.
@@ -64,13 +67,16 @@ impl SourceView {
         let layout = mirror.source.layout().await?;
         topics::check_clusters(mirror, &layout)?;
         let mut topics = topics::compare(mirror, &layout);
-        let settings = TopicValues::read(mirror, &layout, &topics::names(&topics.mirrored)).await?;
+        let names = topics::names(&topics.mirrored);
+        let settings = TopicValues::read(mirror, &layout, &names).await?;
+        let forbidden =
+            catalog::forbidden(&mirror.source, &layout, &[&names[..], &topics.missing].concat()).await?;
         topics::set_keeping(&mut topics.mirrored, &settings.keeping());
         let pairs = topics.pairs();
         let groups = groups::read(&mirror.source, &layout, &mirror.selection, shows_pending).await?;
         let commits = commits::within(&groups, &pairs);
         let ends = logs::ends(&mirror.source, &pairs).await;
-        Ok(Self { layout, topics, groups, commits, ends, settings })
+        Ok(Self { layout, topics, groups, commits, ends, settings, forbidden })
     }
 
     /// Retries while the source fails, or does not tell all ends.
@@ -153,24 +159,45 @@ pub(crate) async fn account(
         topics: topic_facts(mirror, view, &notes),
         partitions: Box::pin(partition_facts(mirror, view, &notes, extras)).await?,
         copies_acls: extras.run_copies_acls.unwrap_or(notes.copied_acls(&view.layout).is_some()),
-        acls: Box::pin(acls::facts(mirror, &view.layout, &notes)).await?,
         ..Facts::default()
     };
+    // Once all topics are promoted, the source may take its permissions back.
+    if !facts.topics.is_empty() || !facts.partitions.is_empty() || view.topics.promoted.is_empty() {
+        facts.acls = Box::pin(acls::facts(mirror, &view.layout, &notes)).await?;
+    }
     if extras.run_copies_acls.is_none() {
         add_reported_stops(&mut facts, view, &notes);
     }
     add_groups(&mut facts, mirror, view);
     Box::pin(add_commits(&mut facts, mirror, view, extras)).await;
-    Ok(compare(&facts, &mirror.selection.accepted))
+    Ok(compare(&facts, &mirror.selection.accepted).and(of_promoted(mirror, view, &notes, extras)))
+}
+
+fn of_promoted(mirror: &Mirror, view: &SourceView, notes: &StoredNotes, extras: &Extras) -> Account {
+    let mut entries = Entries::new(&mirror.selection.accepted);
+    for pairs in view.topics.promoted.chunk_by(|one, next| one.id.topic_id == next.id.topic_id) {
+        let mut now = SourceNow { topic: &pairs[0].name, ..SourceNow::default() };
+        for Pair { id, .. } in pairs {
+            now.ends.push(view.ends[id].as_ref().map(|ends| ends.end).map_err(Trouble::to_string));
+            for (group, commits) in &view.commits {
+                now.commits.extend(commits.get(id).map(|commit| (group.as_str(), id.index, commit.offset)));
+            }
+        }
+        let nothing = MirrorNotes::default();
+        let stored = notes.of(&pairs[0].id.topic_id.0).unwrap_or(&nothing);
+        promoted::compare(&mut entries, &now, stored, extras.needs_checks);
+    }
+    entries.finish()
 }
 
 fn topic_facts(mirror: &Mirror, view: &SourceView, notes: &StoredNotes) -> Vec<(String, TopicFact)> {
-    let Comparison { mirrored, promoted, missing, taken, orphans } = &view.topics;
+    let Comparison { mirrored, missing, taken, orphans, .. } = &view.topics;
     let mut all = Vec::new();
     all.extend(missing.iter().map(|name| (name.clone(), TopicFact::Missing)));
     all.extend(taken.iter().map(|(name, why)| (name.clone(), TopicFact::Taken(why))));
     all.extend(orphans.values().map(|orphan| (orphan.name.clone(), TopicFact::Orphan(orphan.why.clone()))));
-    all.extend(topics::names(promoted).into_iter().map(|name| (name, TopicFact::Promoted)));
+    let why = "the source does not let the mirror read it; allow Read and DescribeConfigs, or use --exclude";
+    all.extend(view.forbidden.iter().map(|name| (name.clone(), TopicFact::Stopped(why.to_owned()))));
     let image = mirror.client.metadata();
     for pair in mirrored.iter().filter(|pair| pair.id.index == 0) {
         let Some(ours) = image.topics.get(&pair.id.topic_id) else { continue };
@@ -193,15 +220,6 @@ async fn partition_facts(
     notes: &StoredNotes,
     extras: &Extras,
 ) -> Result<Vec<PartitionFacts>, MirrorError> {
-    let facts = |pair: &Pair, logs, stage| PartitionFacts {
-        topic: pair.name.to_string(),
-        index: pair.id.index,
-        logs,
-        stage,
-        flaws: notes.flaws(pair.id).copied().collect(),
-        checked: extras.checked_of(pair.id),
-        limit_loss: extras.limit_losses.get(&pair.id).cloned(),
-    };
     let mut all = Vec::new();
     let (standings, _) = standing::find(mirror, &view.topics.mirrored, extras.depth).await?;
     for pair in &view.topics.mirrored {
@@ -214,24 +232,13 @@ async fn partition_facts(
                 ours: now.ours.start..now.ours.end,
             },
         };
-        all.push(facts(pair, logs, Stage::Mirrored));
-    }
-    let asked: Vec<_> = view
-        .topics
-        .promoted
-        .iter()
-        .map(|pair| Box::pin(mirror.client.partition_ends(pair.id, None)))
-        .collect();
-    let ends: Vec<_> = stream::iter(asked).buffered(AT_ONCE).collect().await;
-    for (pair, ours) in view.topics.promoted.iter().zip(ends) {
-        let logs = match (ours, &view.ends[&pair.id]) {
-            (Ok(ours), Ok(theirs)) => {
-                Logs::Known { theirs: *theirs, ours: ours.log_start..ours.high_watermark }
-            }
-            (Err(error), _) => Logs::Unknown(error.to_string()),
-            (_, Err(trouble)) => Logs::Unknown(trouble.to_string()),
-        };
-        all.push(facts(pair, logs, Stage::Promoted(notes.promoted_end(pair.id))));
+        all.push(PartitionFacts {
+            topic: pair.name.to_string(),
+            index: pair.id.index,
+            logs,
+            flaws: notes.flaws(pair.id).copied().collect(),
+            checked: extras.checked_of(pair.id),
+        });
     }
     Ok(all)
 }
@@ -263,39 +270,45 @@ fn add_groups(facts: &mut Facts, mirror: &Mirror, view: &SourceView) {
 }
 
 async fn add_commits(facts: &mut Facts, mirror: &Mirror, view: &SourceView, extras: &Extras) {
-    let names: BTreeMap<_, _> = view.topics.pairs().into_iter().map(|pair| (pair.id, pair.name)).collect();
-    let promoted: BTreeSet<_> = view.topics.promoted.iter().map(|pair| pair.id).collect();
+    let names: BTreeMap<_, _> = view.topics.mirrored.iter().map(|pair| (pair.id, &pair.name)).collect();
+    if names.is_empty() {
+        return;
+    }
+    let mut groups: Vec<String> = view.commits.keys().cloned().collect();
+    // These groups give only a note, so the list may have gaps.
+    let listed = Box::pin(mirror.client.list_served_groups()).await.unwrap_or_default();
+    let is_only_here = |name: &String| !view.groups.contains_key(name) && mirror.selection.has_group(name);
+    groups.extend(listed.into_iter().map(|info| info.group).filter(is_only_here));
     let mut asked = Vec::new();
-    for group in view.commits.keys().map(|name| mirror.client.group(name)) {
+    for group in groups.iter().map(|name| mirror.client.group(name)) {
         asked.push(async move { Box::pin(group.committed()).await });
     }
     let answers: Vec<_> = stream::iter(asked).buffered(AT_ONCE).collect().await;
-    for ((group, there), here) in view.commits.iter().zip(answers) {
-        let here = match here {
-            Ok(here) => here,
-            Err(error) => {
-                facts.groups.push((group.clone(), GroupFact::Unknown(error.to_string())));
+    for (group, here) in groups.into_iter().zip(answers) {
+        let (there, here) = match (view.commits.get(&group), here) {
+            (Some(there), Ok(here)) => (there, here),
+            (Some(_), Err(error)) => {
+                facts.groups.push((group, GroupFact::Unknown(error.to_string())));
+                continue;
+            }
+            (None, here) => {
+                let reads_a_copy = here.is_ok_and(|here| here.keys().any(|id| names.contains_key(id)));
+                facts.groups.extend(reads_a_copy.then_some((group, GroupFact::OnlyHere)));
                 continue;
             }
         };
-        for (id, commit) in there {
-            let offered = extras.offered.as_ref().filter(|_| !promoted.contains(id));
-            let theirs = match offered {
-                Some(offered) => offered.get(group).and_then(|commits| commits.get(id)),
-                None => Some(commit),
+        let offered = extras.offered.as_ref().unwrap_or(&view.commits).get(&group);
+        for id in there.keys() {
+            let (Some(topic), Some(theirs)) = (names.get(id), offered.and_then(|all| all.get(id))) else {
+                continue;
             };
-            let Some(theirs) = theirs else { continue };
             facts.commits.push(CommitFacts {
                 group: group.clone(),
-                topic: names[id].to_string(),
+                topic: topic.to_string(),
                 index: id.index,
                 theirs: theirs.offset,
                 ours: here.get(id).map(|offset| offset.get()),
-                is_final: offered.is_some() || promoted.contains(id),
-                doomed: match extras.limit_losses.get(id) {
-                    Some(LimitLoss::Offsets(range)) => range.clone(),
-                    Some(LimitLoss::Unknown) | None => 0..0,
-                },
+                is_final: extras.offered.is_some(),
             });
         }
     }

@@ -3,20 +3,18 @@ use std::ops::Range;
 use plimsoll_proto::v1::{CopyFlaw, FlawKind};
 use proptest::prelude::*;
 
-use super::compare::{CommitFacts, Facts, GroupFact, Logs, PartitionFacts, Stage, TopicFact, compare};
+use super::compare::{CommitFacts, Facts, GroupFact, Logs, PartitionFacts, TopicFact, compare};
 use super::*;
 use crate::source::logs::Ends;
 
-fn partition(theirs: Range<u64>, ours: Range<u64>, stage: Stage) -> PartitionFacts {
+fn partition(theirs: Range<u64>, ours: Range<u64>) -> PartitionFacts {
     let theirs = Ends { start: theirs.start, stable: theirs.end, end: theirs.end };
     PartitionFacts {
         topic: "orders".to_owned(),
         index: 0,
         logs: Logs::Known { theirs, ours },
-        stage,
         flaws: Vec::new(),
         checked: None,
-        limit_loss: None,
     }
 }
 
@@ -33,17 +31,13 @@ fn kinds(partition: PartitionFacts) -> Vec<(Kind, State)> {
 #[test]
 fn both_ends_of_a_partition_count() {
     use {Kind::*, State::*};
-    for (theirs, ours, stage, expected) in [
-        (0..9, 0..9, Stage::Mirrored, vec![]),
-        (5..9, 0..9, Stage::Mirrored, vec![]),
-        (0..9, 0..8, Stage::Mirrored, vec![(Behind, Passing)]),
-        (0..9, 1..9, Stage::Mirrored, vec![(DeletedHere, Lasting)]),
-        (0..9, 1..9, Stage::Promoted(Some(9)), vec![(DeletedHere, Noted)]),
-        (0..9, 0..8, Stage::Promoted(None), vec![(WrittenLater, Lasting)]),
-        (0..9, 0..20, Stage::Promoted(Some(9)), vec![(Promoted, Noted)]),
-        (0..10, 0..20, Stage::Promoted(Some(9)), vec![(WrittenLater, Lasting), (Promoted, Noted)]),
+    for (theirs, ours, expected) in [
+        (0..9, 0..9, vec![]),
+        (5..9, 0..9, vec![]),
+        (0..9, 0..8, vec![(Behind, Passing)]),
+        (0..9, 1..9, vec![(DeletedHere, Lasting)]),
     ] {
-        let facts = partition(theirs, ours, stage);
+        let facts = partition(theirs, ours);
         assert_eq!(kinds(facts.clone()), expected, "{facts:?}");
     }
 }
@@ -61,33 +55,19 @@ fn a_stored_flaw_outlives_equal_ends_and_only_a_comparison_ends_a_doubt() {
         (FlawKind::DoubtedKeys, Some(Checked::Unknown(String::new())), vec![(Unknown, Passing)]),
     ] {
         let flaws = vec![CopyFlaw { partition: 0, kind: kind.into(), from: 3, to: 9 }];
-        let facts = PartitionFacts { flaws, checked, ..partition(0..9, 0..9, Stage::Mirrored) };
+        let facts = PartitionFacts { flaws, checked, ..partition(0..9, 0..9) };
         assert_eq!(kinds(facts), expected, "{kind:?}");
     }
 }
 
 #[test]
 fn a_flag_accepts_exactly_the_shortfall_that_it_names() {
-    let doomed = PartitionFacts {
-        limit_loss: Some(LimitLoss::Offsets(0..5)),
-        ..partition(0..9, 0..9, Stage::Mirrored)
-    };
-    let commit = CommitFacts {
-        group: "billing".to_owned(),
-        topic: "orders".to_owned(),
-        index: 0,
-        theirs: 4,
-        ours: Some(4),
-        is_final: true,
-        doomed: 0..5,
-    };
-    let facts = Facts { partitions: vec![doomed], commits: vec![commit], ..Facts::default() };
-    let open = |accepted| -> Vec<String> {
-        verdict(&facts, accepted)
-            .into_iter()
-            .filter(|(_, state)| *state == State::Lasting)
-            .map(|it| it.0)
-            .collect()
+    let open = |accepted: &[&str]| -> Vec<String> {
+        let accepted: Vec<Acceptance> = accepted.iter().map(|text| text.parse().unwrap()).collect();
+        let mut entries = Entries::new(&accepted);
+        entries.add(Kind::Limits, Subject::Partition("orders", 0), State::Lasting, "");
+        entries.add(Kind::Unread, Subject::Commit("billing", "orders", 0), State::Lasting, "");
+        entries.finish().open().map(|shortfall| shortfall.id.clone()).collect()
     };
     let unread = "unread:billing@orders/0";
     assert_eq!(
@@ -112,6 +92,19 @@ fn a_hidden_group_is_named_and_blocks_only_if_it_is_chosen() {
 }
 
 #[test]
+fn a_permission_that_the_source_has_revoked_is_open() {
+    for (state, copies_acls, expected) in [
+        (AclState::RemovedThere, true, State::Lasting),
+        (AclState::RemovedThere, false, State::Noted),
+        (AclState::RemovedHere, true, State::Noted),
+    ] {
+        let acls = vec![AclFact { checksum: 1, text: String::new(), state }];
+        let facts = Facts { acls, copies_acls, ..Facts::default() };
+        assert_eq!(verdict(&facts, &[]), [("acl:0000000000000001".to_owned(), expected)]);
+    }
+}
+
+#[test]
 fn a_missing_fact_ends_no_alert_and_a_report_has_a_bound() {
     let report = |topics| compare(&Facts { topics, ..Facts::default() }, &[]).to_report();
     assert_eq!(report(vec![("a".to_owned(), TopicFact::Unknown(String::new()))]), None);
@@ -130,13 +123,13 @@ proptest! {
     #[test]
     fn a_copy_that_lacks_an_offset_of_its_source_is_never_called_whole(theirs in range(), ours in range()) {
         let lacks = theirs.clone().any(|offset| !ours.contains(&offset)) || theirs.end > ours.end;
-        let found = kinds(partition(theirs, ours, Stage::Mirrored));
+        let found = kinds(partition(theirs, ours));
         prop_assert_eq!(found.iter().any(|(_, state)| *state <= State::Passing), lacks);
     }
 
     #[test]
     fn a_commit_is_open_exactly_if_the_group_would_read_again(theirs in 0_u64..4, ours in proptest::option::of(0_u64..4), is_final: bool) {
-        let commit = CommitFacts { group: "g".to_owned(), topic: "t".to_owned(), index: 0, theirs, ours, is_final, doomed: 0..0 };
+        let commit = CommitFacts { group: "g".to_owned(), topic: "t".to_owned(), index: 0, theirs, ours, is_final };
         let account = compare(&Facts { commits: vec![commit], ..Facts::default() }, &[]);
         let is_behind = ours.is_none_or(|ours| ours < theirs);
         prop_assert_eq!((account.open().count(), account.has_lasting()), (usize::from(is_behind), is_behind && is_final));

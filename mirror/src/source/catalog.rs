@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::{DescribeAclsRequest, DescribeConfigsRequest, DescribeLogDirsRequest};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{
+    DescribeAclsRequest, DescribeConfigsRequest, DescribeLogDirsRequest, TopicName,
+};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Layout, Source, check};
+use super::{Layout, Source, check, metadata_request};
 use crate::MirrorError;
 
 const TOPIC: i8 = 2;
@@ -25,16 +28,19 @@ pub(crate) struct SourceSetting {
     pub(crate) is_own: bool,
 }
 
-/// The values that act in each topic.
+/// The values that act in each topic, or `only` one of them.
 pub(crate) async fn settings(
     source: &Source,
     layout: &Layout,
     topics: &[String],
+    only: Option<&'static str>,
 ) -> Result<BTreeMap<String, Result<Vec<SourceSetting>, MirrorError>>, MirrorError> {
+    let keys = only.map(|name| vec![StrBytes::from_static_str(name)]);
     let mut all = BTreeMap::new();
     for some in topics.chunks(TOPICS_AT_ONCE) {
-        let resource =
-            DescribeConfigsResource::default().with_resource_type(TOPIC).with_configuration_keys(None);
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_configuration_keys(keys.clone());
         let resources = some
             .iter()
             .map(|name| resource.clone().with_resource_name(StrBytes::from_string(name.clone())))
@@ -58,6 +64,30 @@ pub(crate) async fn settings(
         }
     }
     Ok(all)
+}
+
+/// The topics whose records or settings the mirror's user may not read. Kafka tells that from version 2.3 on.
+pub(crate) async fn forbidden(
+    source: &Source,
+    layout: &Layout,
+    topics: &[String],
+) -> Result<Vec<String>, MirrorError> {
+    const WITH_OPERATIONS: i16 = 8;
+    const NOT_TOLD: i32 = i32::MIN;
+    const READ_AND_DESCRIBE_CONFIGS: i32 = 1 << 3 | 1 << 10;
+    let named = |name: &String| {
+        MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_string(name.clone()))))
+    };
+    let request = metadata_request().with_topics(Some(topics.iter().map(named).collect()));
+    let answer = source
+        .call(&layout.brokers[0], |version| {
+            request.with_include_topic_authorized_operations(version >= WITH_OPERATIONS)
+        })
+        .await?;
+    let is_short = |allowed: i32| allowed != NOT_TOLD && !allowed & READ_AND_DESCRIBE_CONFIGS != 0;
+    let found =
+        answer.topics.into_iter().filter(|it| it.error_code == 0 && is_short(it.topic_authorized_operations));
+    Ok(found.filter_map(|topic| Some(topic.name?.to_string())).collect())
 }
 
 /// Bytes of the largest replica, by topic and partition.

@@ -12,18 +12,17 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use plimsoll_client::mirrors::MirrorCalls;
 use plimsoll_client::{AlterTopicRequest, Client, ConsumedRecord, FlushPolicy, Record, StartAt, TopicConfig};
-use plimsoll_mirror::{
-    Account, Kind, Mirror, OwnRecords, Progress, RunOptions, Selection, SourceSettings, State,
-};
+use plimsoll_mirror::{Account, Kind, Mirror, Progress, RunOptions, Selection, SourceSettings, State};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
-use super::copies;
 use super::faults::{FIRST, LAST, Node};
 use super::observer::{BATCH_BYTES_MAX, MIN_IN_SYNC, Observer, PARTITIONS, Problem, TOPIC};
 use super::second_cluster::SecondCluster;
 use super::told::Phase;
 use super::transactions::OUTPUT;
+use super::{copies, fail_back};
 
 pub(super) const INBOUND: &str = "inbound";
 const GROUP: &str = "moving";
@@ -48,8 +47,22 @@ struct Mirrors<'a> {
 pub(super) async fn run(observer: &Observer, is_still: &Cell<bool>) -> Result<(), Problem> {
     let second = Box::pin(SecondCluster::start(&observer.host, 7011, None)).await?;
     let mirrors = Mirrors { observer, second, committed: Cell::default() };
-    futures::future::try_join(Box::pin(mirrors.move_in()), Box::pin(mirrors.move_out(is_still))).await?;
+    let (move_in, move_out) = (Box::pin(mirrors.move_in()), Box::pin(mirrors.move_out(is_still)));
+    futures::future::try_join3(move_in, move_out, Box::pin(fail_back::run(observer))).await?;
     Box::pin(mirrors.fail_back()).await
+}
+
+/// Kills each mirror after some seconds, and starts the next one.
+pub(super) async fn keep_running(observer: &Observer, new: impl Fn() -> Mirror) -> ! {
+    let host = &observer.host;
+    loop {
+        let mut problems = Vec::new();
+        let mut tell = |progress: Progress| problems = progress.problems;
+        let ended =
+            host.clock.timeout(LIFE + host.random.jitter(2 * LIFE), new().run(OPTIONS, &mut tell)).await;
+        observer.line(format!("a mirror ends: {ended:?} {problems:?}"));
+        host.clock.sleep(if matches!(ended, Ok(Ok(()))) { LIFE } else { PACE }).await;
+    }
 }
 
 async fn append(client: &Client, value: &'static str) -> Result<(), Problem> {
@@ -76,18 +89,6 @@ impl Mirrors<'_> {
             SourceSettings { addresses, fetches_by_name: host.random.below(2) == 0, ..Default::default() };
         let selection = Selection { topics: Some(topics.parse().expect("a pattern")), ..Default::default() };
         Mirror::new(host.clone(), target.clone(), source, selection)
-    }
-
-    async fn keep_running(&self, new: impl Fn() -> Mirror) -> ! {
-        let host = &self.observer.host;
-        loop {
-            let mut problems = Vec::new();
-            let mut tell = |progress: Progress| problems = progress.problems;
-            let ended =
-                host.clock.timeout(LIFE + host.random.jitter(2 * LIFE), new().run(OPTIONS, &mut tell)).await;
-            self.observer.line(format!("a mirror ends: {ended:?} {problems:?}"));
-            host.clock.sleep(if matches!(ended, Ok(Ok(()))) { LIFE } else { PACE }).await;
-        }
     }
 
     /// The answer to a promotion may get lost, so the metadata decides.
@@ -131,6 +132,10 @@ impl Mirrors<'_> {
                 }
             })
             .await?;
+            copies::retry(observer, "see the standby follow the starts", async || {
+                self.compare_starts().await
+            })
+            .await?;
             plimsoll_mirror::promote_by_force(&observer.host, target, &Selection::default(), false).await?;
             for topic in [TOPIC, OUTPUT].into_iter().filter(|name| observer.client.topic_id(name).is_some()) {
                 for index in 0..PARTITIONS {
@@ -139,7 +144,24 @@ impl Mirrors<'_> {
             }
             Ok(())
         };
-        tokio::select! { biased; result = judged => result, never = self.keep_running(new) => never }
+        tokio::select! { biased; result = judged => result, never = keep_running(self.observer, new) => never }
+    }
+
+    async fn compare_starts(&self) -> Result<(), Problem> {
+        let start = async |client: &Client, topic: &str, index| -> Result<Option<u64>, Problem> {
+            let Some(topic_id) = client.topic_id(topic) else { return Ok(None) };
+            Ok(Some(client.partition_ends(PartitionId { topic_id, index }, None).await?.log_start))
+        };
+        for (topic, index) in
+            [TOPIC, OUTPUT].into_iter().flat_map(|topic| (0..PARTITIONS).map(move |it| (topic, it)))
+        {
+            if start(&self.observer.client, topic, index).await?
+                != start(&self.second.client, topic, index).await?
+            {
+                return Err(format!("{topic}/{index} has another start").into());
+            }
+        }
+        Ok(())
     }
 
     /// The source loses no record, so a fault may make a verdict wait, but never find a lasting shortfall.
@@ -163,20 +185,26 @@ impl Mirrors<'_> {
             || copies::retry(observer, "verify the fail-back", async || Self::whole_account(new()).await);
         append(standby, "lost").await?;
         expect_open("the old primary", &verdict().await?, &["name-taken:inbound"])?;
-        self.recopy(new, "lost").await?;
+        // A promotion during the faults may have missed its ends. Then all records are kept.
+        let notes = MirrorCalls(&observer.client).list().await?.notes;
+        self.recopy(new, "lost", notes.iter().any(|notes| !notes.promoted_ends.is_empty())).await?;
         let copied = copies::retry(observer, "copy back", async || {
             expect_open("the copy", &Self::whole_account(new()).await?, &[])
         });
-        tokio::select! { biased; result = copied => result?, never = self.keep_running(new) => never }
+        tokio::select! { biased; result = copied => result?, never = keep_running(self.observer, new) => never }
         self.compare(INBOUND, 0, 0).await?;
 
         let chosen = Selection { topics: Some(INBOUND.parse()?), ..Selection::default() };
         plimsoll_mirror::promote_by_force(&observer.host, standby, &chosen, false).await?;
         append(standby, "drill").await?;
-        expect_open("the drill", &verdict().await?, &[])?;
+        expect_open("the drill", &verdict().await?, &["cannot-tell:inbound"])?;
         append(&observer.client, "later").await?;
-        expect_open("the later record", &verdict().await?, &["written-later:inbound/0"])?;
-        self.recopy(new, "drill").await
+        expect_open(
+            "the later record",
+            &verdict().await?,
+            &["written-later:inbound/0", "cannot-tell:inbound"],
+        )?;
+        self.recopy(new, "drill", true).await
     }
 
     /// Fails while a side does not answer.
@@ -188,18 +216,18 @@ impl Mirrors<'_> {
         Ok(account)
     }
 
-    /// Only the record with this value may be saved.
-    async fn recopy(&self, new: impl Fn() -> Mirror, value: &str) -> Result<(), Problem> {
-        let recopy = async || Ok(new().recopy(OwnRecords::Save, false).await?);
-        let done = copies::retry(self.observer, "make way for a fresh copy", recopy).await?;
-        let topic = done.first().and_then(|done| done.saved_in.clone()).ok_or("no record was saved")?;
-        let mut reader =
-            self.second.client.consumer(topic).start(StartAt::Earliest).until_end().build().await?;
+    /// The record with this value must be saved, and no other if the parting `is_stored`.
+    async fn recopy(&self, new: impl Fn() -> Mirror, value: &str, is_stored: bool) -> Result<(), Problem> {
+        let find = async || Ok(new().own_records().await?);
+        let mut own = copies::retry(self.observer, "make way for a fresh copy", find).await?.remove(0);
         let mut saved = Vec::new();
-        while let Some(record) = reader.next().await {
-            saved.extend(record?.value);
+        while let Some(record) = own.next().await? {
+            saved.extend(record.value);
         }
-        if saved == [value] { Ok(()) } else { Err(format!("recopy has saved {saved:?}, not {value}").into()) }
+        if saved.last().is_none_or(|last| *last != *value) || (is_stored && saved.len() > 1) {
+            return Err(format!("recopy has saved {saved:?}, not {value}").into());
+        }
+        Ok(own.delete_topic(false).await?)
     }
 
     /// Half of the runs promote during the faults. In the others, a power loss may take records from the copy.
@@ -241,7 +269,7 @@ impl Mirrors<'_> {
                 Err(format!("the group has moved from {there} to {here:?}").into())
             }
         };
-        let both = futures::future::join(self.keep_running(new), self.keep_running(new));
+        let both = futures::future::join(keep_running(self.observer, new), keep_running(self.observer, new));
         tokio::select! { biased; result = moved => result, never = both => never.0 }
     }
 

@@ -43,6 +43,7 @@ mod damage;
 mod digest;
 mod disaster;
 mod disk_drain;
+mod fail_back;
 mod faults;
 mod features;
 mod forgetting;

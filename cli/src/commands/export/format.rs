@@ -41,7 +41,7 @@ pub(super) struct Head {
 
 /// Records and bytes of an export so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Amount {
+pub(crate) struct Amount {
     pub(super) records: u64,
     pub(super) bytes: u64,
 }

@@ -15,6 +15,7 @@ use plimsoll_client::ConsumedRecord;
 use plimsoll_host::{Clock, Host};
 use plimsoll_proto::batch::omitted_headers;
 
+pub(crate) use self::output::ExportFile;
 use crate::output::{progress, progress_done, say};
 
 /// Pause between two progress messages.

@@ -98,43 +98,67 @@ fn text(exported: &Exported) -> String {
     format!("exported {}, {}, to {to}\n{undo}", counted(exported.records, "record"), ByteSize(exported.bytes))
 }
 
-/// An export that is being written. A file gets its name only from [`Output::finish`].
-pub(super) struct Output<'a> {
-    to: &'a ToArgs,
+/// An export that is being written. A file gets its name only from [`ExportFile::finish`].
+pub(crate) struct ExportFile {
     writer: Writer<File>,
     unfinished: Option<Unfinished>,
+}
+
+impl ExportFile {
+    /// A new file for the records of a topic, which only its owner may read.
+    pub(crate) fn create(path: &Path, topic: &str, partitions: u32) -> io::Result<Self> {
+        Self::begin(Some(path), &Head { partitions, topic: topic.to_owned() })
+    }
+
+    /// Without a path, it writes to standard output.
+    fn begin(path: Option<&Path>, head: &Head) -> io::Result<Self> {
+        let (unfinished, file) = match path {
+            Some(path) => Unfinished::create(path).map(|(unfinished, file)| (Some(unfinished), file))?,
+            None => (None, File::from(io::stdout().as_fd().try_clone_to_owned()?)),
+        };
+        Ok(Self { writer: Writer::begin(file, head)?, unfinished })
+    }
+
+    pub(crate) fn push(&mut self, record: &ConsumedRecord) -> io::Result<()> {
+        super::warn_of_omitted_headers(record);
+        self.writer.push(record)
+    }
+
+    /// Ends the export, and syncs it if it is a file.
+    pub(crate) fn finish(self) -> io::Result<Amount> {
+        let (file, amount) = self.writer.finish()?;
+        if file.metadata()?.is_file() {
+            file.sync_all()?;
+        }
+        self.unfinished.map_or(Ok(()), Unfinished::finish)?;
+        Ok(amount)
+    }
+}
+
+/// The export of a command, with its progress and its summary.
+pub(super) struct Output<'a> {
+    to: &'a ToArgs,
+    file: ExportFile,
     progress: Progress,
 }
 
 impl<'a> Output<'a> {
     pub(super) fn begin(to: &'a ToArgs, head: &Head, host: &Host) -> Result<Self, Failure> {
-        let opened = match to.file() {
-            Some(path) => Unfinished::create(path).map(|(unfinished, file)| (Some(unfinished), file)),
-            None => io::stdout().as_fd().try_clone_to_owned().map(|out| (None, File::from(out))),
-        };
-        let (unfinished, file) = opened.map_err(|error| to.failed(&error))?;
-        let writer = Writer::begin(file, head).map_err(|error| to.failed(&error))?;
-        Ok(Self { to, writer, unfinished, progress: Progress::new(host, to.quiet) })
+        let file = ExportFile::begin(to.file(), head).map_err(|error| to.failed(&error))?;
+        Ok(Self { to, file, progress: Progress::new(host, to.quiet) })
     }
 
     pub(super) fn push(&mut self, record: &ConsumedRecord) -> Outcome {
-        super::warn_of_omitted_headers(record);
-        self.writer.push(record).map_err(|error| self.to.failed(&error))?;
-        let Amount { records, bytes } = self.writer.amount();
+        self.file.push(record).map_err(|error| self.to.failed(&error))?;
+        let Amount { records, bytes } = self.file.writer.amount();
         self.progress.show(|| format!("{} exported, {}", counted(records, "record"), ByteSize(bytes)));
         Ok(())
     }
 
-    /// Ends the export, syncs it if it is a file, and prints the summary.
+    /// Ends the export, and prints the summary.
     pub(super) fn finish(self) -> Outcome {
-        let Self { to, writer, unfinished, progress } = self;
-        let finished = writer.finish().and_then(|(file, amount)| {
-            if file.metadata()?.is_file() {
-                file.sync_all()?;
-            }
-            unfinished.map_or(Ok(()), Unfinished::finish)?;
-            Ok(amount)
-        });
+        let Self { to, file, progress } = self;
+        let finished = file.finish();
         drop(progress);
         to.tell(finished.map_err(|error| to.failed(&error))?)
     }

@@ -1,6 +1,7 @@
 //! `plimsoll mirror`.
 
 mod progress;
+mod recopy;
 mod texts;
 
 use std::num::NonZeroU64;
@@ -11,12 +12,12 @@ use plimsoll_advice::mirrors;
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_mirror::{
-    Acceptance, Account, ClientFile, Kind, Mirror, MirrorError, OwnRecords, Pattern, Recopied, RunOptions,
-    Selection, SourceSettings,
+    Acceptance, Account, ClientFile, Kind, Mirror, MirrorError, Pattern, RunOptions, Selection,
+    SourceSettings,
 };
-use serde::Serialize;
 
 use self::progress::ProgressLines;
+use self::recopy::RecopyArgs;
 use crate::change::{Change, ChangeArgs};
 use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
@@ -32,8 +33,8 @@ pub(crate) enum MirrorCommand {
     Run(RunArgs),
     /// Shows how far each mirrored topic is behind, and the shortfalls that the mirror has reported
     Status(StatusArgs),
-    /// Compares both sides record by record
-    Verify(LookArgs),
+    /// Compares both sides record by record; after the promotion, checks that nobody has used the source since
+    Verify(VerifyArgs),
     /// Checks that nothing is missing, and opens the topics for producers
     Promote(PromoteArgs),
     /// Deletes topics here so that they are copied afresh; first saves the records that only this side has
@@ -56,17 +57,6 @@ pub(crate) struct StatusArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RecopyArgs {
-    /// Deletes the records that only this side has, too
-    #[arg(long)]
-    discard: bool,
-    #[command(flatten)]
-    source: SourceArgs,
-    #[command(flatten)]
-    change: ChangeArgs,
-}
-
-#[derive(Debug, Args)]
 struct SourceArgs {
     /// Brokers of the source; the default is bootstrap.servers of --command-config
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address)]
@@ -80,19 +70,35 @@ struct SourceArgs {
     /// Leaves out the topics whose whole names match
     #[arg(long, value_name = "REGEX")]
     exclude: Option<Pattern>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// The flags of each command that makes an account.
+#[derive(Debug, Args)]
+struct AccountArgs {
     /// Only the groups whose whole names match
     #[arg(long, value_name = "REGEX")]
     groups: Option<Pattern>,
     #[command(flatten)]
     accepted: AcceptArgs,
     #[command(flatten)]
-    connect: ConnectArgs,
+    sides: SourceArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    /// Checks that MirrorMaker 2 has brought all records and commits of this cluster back to the source
+    #[arg(long)]
+    way_back: bool,
+    #[command(flatten)]
+    look: LookArgs,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct LookArgs {
     #[command(flatten)]
-    source: SourceArgs,
+    source: AccountArgs,
     #[command(flatten)]
     show: ShowArgs,
 }
@@ -112,16 +118,16 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     without_acls: bool,
     #[command(flatten)]
-    source: SourceArgs,
+    source: AccountArgs,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct PromoteArgs {
     /// Promotes without asking the source, and tells how old the copy is
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["from", "command_config"])]
     force: bool,
     #[command(flatten)]
-    source: SourceArgs,
+    source: AccountArgs,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -146,17 +152,26 @@ fn interval(text: &str) -> Result<Span, &'static str> {
         .ok_or("give a time from 100ms to 1m")
 }
 
-impl SourceArgs {
+impl AccountArgs {
     fn selection(&self) -> Selection {
         Selection {
-            topics: self.topics.clone(),
-            exclude: self.exclude.clone(),
             groups: self.groups.clone(),
             accepted: self.accepted.accept.clone(),
+            ..self.sides.selection()
         }
     }
 
     async fn mirror(&self, host: &Host) -> Result<Mirror, Failure> {
+        self.sides.mirror(host, self.selection()).await
+    }
+}
+
+impl SourceArgs {
+    fn selection(&self) -> Selection {
+        Selection { topics: self.topics.clone(), exclude: self.exclude.clone(), ..Selection::default() }
+    }
+
+    async fn mirror(&self, host: &Host, selection: Selection) -> Result<Mirror, Failure> {
         let ClientFile { security, servers, warnings } =
             self.command_config.as_deref().map(ClientFile::read).transpose()?.unwrap_or_default();
         warn(warnings.iter().map(|text| one_cell(text).into_owned()).collect());
@@ -165,7 +180,7 @@ impl SourceArgs {
             return Err(Failure::new(Code::Usage, "name the source with --from HOST:PORT"));
         }
         let source = SourceSettings { addresses, security, ..SourceSettings::default() };
-        Ok(Mirror::new(host.clone(), self.connect.connect(host).await?, source, self.selection()))
+        Ok(Mirror::new(host.clone(), self.connect.connect(host).await?, source, selection))
     }
 }
 
@@ -178,14 +193,9 @@ pub(crate) async fn run(command: MirrorCommand, host: &Host) -> Outcome {
         }
         MirrorCommand::Run(args) => follow(args, host).await,
         MirrorCommand::Status(args) => status(args, host).await,
-        MirrorCommand::Verify(args) => {
-            let found = args.source.mirror(host).await?.verify().await?;
-            print(args.show, &found, texts::verification)?;
-            verdict(&found.shortfalls)?;
-            if found.partitions > 0 { Ok(()) } else { Err(Failure::silent(Code::Failed)) }
-        }
+        MirrorCommand::Verify(args) => verify(args, host).await,
         MirrorCommand::Promote(args) => promote(args, host).await,
-        MirrorCommand::Recopy(args) => recopy(args, host).await,
+        MirrorCommand::Recopy(args) => recopy::run(args, host).await,
     }
 }
 
@@ -209,20 +219,12 @@ async fn status(args: StatusArgs, host: &Host) -> Outcome {
     if status.is_short { Err(Failure::silent(Code::Failed)) } else { Ok(()) }
 }
 
-#[derive(Serialize)]
-struct RecopiedTopics {
-    topics: Vec<Recopied>,
-}
-
-async fn recopy(args: RecopyArgs, host: &Host) -> Outcome {
-    let RecopyArgs { discard, source, change } = args;
-    if source.topics.is_none() {
-        return Err(Failure::new(Code::Usage, "name the topics with --topics"));
-    }
-    let own = if discard { OwnRecords::Discard } else { OwnRecords::Save };
-    let topics = source.mirror(host).await?.recopy(own, change.dry_run).await?;
-    let [would, done] = ["delete", "deleted"].map(|verb| texts::recopied(&topics, verb));
-    Change::with(change, would, done, RecopiedTopics { topics }).print(change)
+async fn verify(args: VerifyArgs, host: &Host) -> Outcome {
+    let mirror = args.look.source.mirror(host).await?;
+    let found = if args.way_back { mirror.verify_way_back() } else { mirror.verify() }.await?;
+    print(args.look.show, &found, texts::verification)?;
+    verdict(&found.shortfalls)?;
+    if found.partitions + found.promoted_partitions > 0 { Ok(()) } else { Err(Failure::silent(Code::Failed)) }
 }
 
 async fn follow(args: RunArgs, host: &Host) -> Outcome {
@@ -250,7 +252,7 @@ async fn promote(args: PromoteArgs, host: &Host) -> Outcome {
     let promotion = if force {
         plimsoll_mirror::promote_by_force(
             host,
-            &source.connect.connect(host).await?,
+            &source.sides.connect.connect(host).await?,
             &source.selection(),
             change.dry_run,
         )

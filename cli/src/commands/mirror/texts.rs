@@ -3,7 +3,7 @@
 use plimsoll_advice::mirrors::{self, MirrorStatus, MirroredTopic};
 use plimsoll_advice::words::span;
 use plimsoll_host::config::ByteSize;
-use plimsoll_mirror::{Account, Kind, Plan, Promotion, Recopied, Shortfall, Verification};
+use plimsoll_mirror::{Account, Kind, Plan, Promotion, Shortfall, Verification};
 
 use crate::output::{one_cell, table};
 use crate::words::counted;
@@ -48,12 +48,17 @@ pub(super) fn plan(plan: &Plan) -> String {
 }
 
 pub(super) fn verification(found: &Verification) -> String {
-    format!(
-        "both sides are equal in {} of {}\n{}",
-        counted(found.records, "record"),
-        counted(found.partitions, "partition"),
-        account(&found.shortfalls)
-    )
+    let mut text = String::new();
+    if found.partitions > 0 || found.promoted_partitions == 0 {
+        let records = counted(found.records, "record");
+        text += &format!("both sides are equal in {records} of {}\n", counted(found.partitions, "partition"));
+    }
+    if found.promoted_partitions > 0 {
+        let is_in_doubt = found.shortfalls.iter().any(Shortfall::is_lack);
+        let verdict = if is_in_doubt { "see the shortfalls" } else { "the source has not moved since" };
+        text += &format!("{} promoted; {verdict}\n", counted(found.promoted_partitions, "partition"));
+    }
+    text + &account(&found.shortfalls)
 }
 
 /// The open shortfalls, and then the others.
@@ -91,27 +96,21 @@ pub(super) fn completeness(promotion: &Promotion, is_forced: bool) -> String {
     let lacks = promotion.shortfalls.iter().filter(|shortfall| shortfall.is_lack()).count();
     match promotion.age_ms {
         Some(0) if lacks == 0 => "they have every record and commit of the source".to_owned(),
-        Some(ms) if is_forced => format!(
-            "the copy is {} old: later records may be lost, transactions may be torn, and groups read again",
-            span(ms)
-        ),
+        Some(ms) if is_forced => {
+            let youngest = span(promotion.ages_ms.values().copied().min().unwrap_or(ms));
+            let oldest = promotion.ages_ms.iter().find(|(_, age_ms)| **age_ms == ms && span(ms) != youngest);
+            let age = oldest.map_or_else(
+                || format!("the copy is {youngest} old"),
+                |(topic, _)| {
+                    format!(
+                        "the copies are from {youngest} to {} old, and that of {topic} is the oldest",
+                        span(ms)
+                    )
+                },
+            );
+            format!("{age}: later records may be lost, transactions may be torn, and groups read again")
+        }
         None if is_forced => "the copy was never complete: any records and commits may be missing".to_owned(),
         Some(_) | None => "they differ from the source as the warnings say".to_owned(),
     }
-}
-
-/// `verb` is that for the deletion.
-pub(super) fn recopied(topics: &[Recopied], verb: &str) -> String {
-    let one = |Recopied { topic, only_here, saved_in }: &Recopied| match (
-        counted(*only_here, "record"),
-        saved_in,
-    ) {
-        _ if *only_here == 0 => format!("topic {topic} here, whose records the source has"),
-        (records, Some(saved_in)) => format!(
-            "topic {topic} here, after saving the {records} that only this side has in topic {saved_in}"
-        ),
-        (records, None) => format!("topic {topic} here, with {records} that only this side has"),
-    };
-    let all: Vec<String> = topics.iter().map(one).collect();
-    format!("{verb} {}; `plimsoll mirror run` then copies afresh", all.join("; "))
 }
