@@ -27,8 +27,9 @@ RECORDS, DELETED = 100, 30
 BEHIND = 150
 
 
-def recipe(kafka: str, plimsoll: str) -> dict[str, str]:
-    [block] = re.findall(r"```properties\n(.*?)```", PAGE.read_text(), re.DOTALL)
+def recipe(kafka: str, plimsoll: str, way: str = "kafka->plimsoll") -> dict[str, str]:
+    blocks = re.findall(r"```properties\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    [block] = (block for block in blocks if f"{way}.enabled" in block)
     lines = [line.split("=", 1) for line in block.splitlines() if line and not line.startswith("#")]
     settings = {key.strip(): value.strip() for key, value in lines}
     for key, value in {

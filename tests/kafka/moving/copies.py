@@ -147,6 +147,33 @@ def the_start_follows_while_our_leader_changes(it: Move) -> None:
         until("the start", lambda: it.here.ends(it.topic) == (30, 30))
 
 
+def the_start_waits_for_the_commits_but_not_for_retention_by_age(shared: Move) -> None:
+    with shared.elsewhere() as it, it.running():
+        it.source.create(it.topic, 1, {"retention.ms": str(7 * DAY_MS)})
+        it.source.write(it.topic, range(5))
+        it.source.commit(it.topic, 2)
+        it.source.create(aged := f"{it.topic}-aged", 1, {"retention.ms": str(7 * DAY_MS)})
+        it.source.create(blocked := f"{it.topic}-blocked", 1)
+        until("the first commit", lambda: bool(it.here.committed(it.topic)))
+        # An open transaction holds back the commits of all groups.
+        job = it.source.producer({"transactional.id": it.topic, "transaction.timeout.ms": 900_000})
+        job.init_transactions(WAIT_S)
+        job.begin_transaction()
+        it.source.write(blocked, "a", job)
+        it.source.commit(it.topic, 4)
+        it.source.delete_records(it.topic, 4)
+        # The young record keeps Kafka from deleting the segment.
+        it.source.write(aged, "a", timestamp=time.time_ns() // 10**6 - 7 * DAY_MS + 5000)
+        it.source.write(aged, "b")
+        until("the copy", lambda: it.here.ends(aged) == (0, 2))
+        it.source.delete_records(aged, 2)
+        until("the retention", lambda: it.here.ends(aged) == (1, 2))
+        expect((it.here.ends(it.topic), it.here.committed(it.topic)), ((0, 5), {(it.topic, 0): 2}))
+        job.commit_transaction(WAIT_S)
+        until("the start", lambda: it.here.ends(it.topic) == (4, 5))
+        expect(it.here.committed(it.topic), {(it.topic, 0): 4})
+
+
 def a_frozen_mirror_changes_nothing_after_the_promotion(it: Move) -> None:
     it.begin(5)
     it.source.commit(it.topic, 2)
@@ -192,7 +219,7 @@ def new_topics_partitions_and_settings_come_and_records_keep_their_age(it: Move)
         it.source.configure("topic", it.topic, {"max.message.bytes": "77777"})
         until("the setting", lambda: it.here.setting(it.topic, "max.message.bytes") == "77777")
         it.ask("promote")
-    it.expect_equal()
+    expect(it.here.contents(it.topic), it.source.contents(it.topic))
     it.here.configure("topic", it.topic, {"retention.ms": str(5 * DAY_MS)})
     until("the retention", lambda: it.here.ends(it.topic) == (5, 10))
 
@@ -210,6 +237,7 @@ def the_rate_is_limited(it: Move) -> None:
 CASES = [
     on_full_disks_an_alert_comes_before_the_loss,
     five_disks_go_into_a_bucket,
+    the_start_waits_for_the_commits_but_not_for_retention_by_age,
     only_an_open_transaction_blocks_and_no_producer_collides,
     holes_stay_and_a_fetch_begins_in_one,
     an_emptied_partition_keeps_its_end_and_its_commit,

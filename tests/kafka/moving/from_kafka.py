@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager
 
 from confluent_kafka.admin import (
     AclBinding,
+    AclBindingFilter,
     ScramCredentialInfo,
     ScramMechanism,
     UserScramCredentialUpsertion,
@@ -19,6 +20,7 @@ from testbed.cluster import ADMIN
 
 from .move import Move, fails
 from .sources import PASSWORD, Kafka, stopped
+from .ways_back import roll_back
 
 DAY_MS, MIB = 86_400_000, 1 << 20
 
@@ -44,7 +46,7 @@ def a_hole_has_billions_of_offsets(it: Move) -> None:
     it.expect_equal()
 
 
-def streams_moves_in_the_middle_and_counts_exactly(shared: Move) -> None:
+def streams_moves_in_the_middle_and_back_and_counts_exactly(shared: Move) -> None:
     it = dataclasses.replace(shared, topic="numbers|counts|tally")
 
     def application(side: Side, name: str) -> AbstractContextManager[Program]:
@@ -94,7 +96,11 @@ def streams_moves_in_the_middle_and_counts_exactly(shared: Move) -> None:
     put(it.here)
     with application(it.here, "here") as program:
         program.until("all counts", lambda: len(counts(it.here)) >= len(numbers))
-    found = counts(it.here)
+    roll_back(it, "tally-odd")
+    put(it.source)
+    with application(it.source, "back") as program:
+        program.until("all counts", lambda: len(counts(it.source)) >= len(numbers))
+    found = counts(it.source)
     expect(sorted(number for number, _ in found), numbers)
     expect(sorted((n % 10, count) for n, count in found), sorted((n % 10, n // 10 + 1) for n in numbers))
 
@@ -142,7 +148,8 @@ def logins_work_and_acls_come(shared: Move) -> None:
     acls = [
         AclBinding(kind, name, "LITERAL", "User:mirror", "*", what, "ALLOW") for kind, name, what in rules
     ]
-    acls.append(AclBinding("TOPIC", "secret", "PREFIXED", "User:eve", "127.0.0.9", "READ", "DENY"))
+    eve = ("TOPIC", "secret", "PREFIXED", "User:eve", "127.0.0.9", "READ", "DENY")
+    acls.append(AclBinding(*eve))
     for done in (kafka.admin.alter_user_scram_credentials([user]) | kafka.admin.create_acls(acls)).values():
         done.result()
     shared.begin(3)
@@ -190,12 +197,21 @@ def logins_work_and_acls_come(shared: Move) -> None:
         expect(it.cluster.plimsoll("acl", "list"), listed)
         assert "it was removed here" in it.cluster.plimsoll(*later.words("verify"))
 
+        [revoked] = kafka.admin.delete_acls([AclBindingFilter(*eve)]).values()
+        revoked.result()
+        later.refuses("promote", "the source has removed it, but it still acts here", "--dry-run")
+        closed = AclBinding("TOPIC", later.topic, "LITERAL", "User:mirror", "*", "READ", "DENY")
+        kafka.admin.create_acls([closed])[closed].result()
+        file = write_properties(it.cluster.folder / "client.properties", trust | login("PLAIN"))
+        limited = dataclasses.replace(later, way=("--command-config", file))
+        assert f"stopped:{later.topic}" in limited.shortfalls("plan")[1]
+
 
 # The last one leaves ACLs in the source.
 CASES = [
     a_huge_batch_stops_only_its_partition,
     a_hole_has_billions_of_offsets,
-    streams_moves_in_the_middle_and_counts_exactly,
+    streams_moves_in_the_middle_and_back_and_counts_exactly,
     an_open_transaction_that_freezes_the_copy_raises_the_alert,
     records_beyond_the_retention_stay_while_kafka_has_them,
     logins_work_and_acls_come,

@@ -26,7 +26,7 @@ class Move:
     way: tuple[str, ...] = ()
 
     def words(self, command: str, *flags: str) -> list[str]:
-        way = self.way or ("--from", self.source.addresses[0])
+        way = () if "--force" in flags else self.way or ("--from", self.source.addresses[0])
         chosen = () if command == "status" else (*way, "--topics", f"{self.topic}.*")
         return ["mirror", command, *chosen, *flags]
 
@@ -51,6 +51,19 @@ class Move:
 
     def ask(self, command: str, *flags: str) -> Any:  # noqa: ANN401
         return shown(self.cluster, *self.words(command, *flags))
+
+    def recopy(self) -> list[tuple[Any, ...]]:
+        """Returns the records that the command has saved."""
+        [done] = self.ask("recopy", "--save-in", str(self.cluster.folder))["topics"]
+        if not done["saved_in"]:
+            return []
+        name = f"saved-{self.topic}"
+        self.here.create(name, 1)
+        self.cluster.plimsoll("topic", "import", name, "--file", done["saved_in"])
+        saved = self.here.contents(name)
+        self.cluster.plimsoll("topic", "delete", name)
+        expect(len(saved), done["only_here"])
+        return saved
 
     def begin(self, records: int, settings: dict[str, str] | None = None) -> None:
         self.source.create(self.topic, 1, settings)

@@ -15,10 +15,13 @@ from .sources import Kafka, OtherPlimsoll
 
 VERSIONS = "mirror-versions"
 MIRRORS: dict[str, Sequence[Callable[[Move], None]]] = {
-    "mirror": [*losses.CASES, ways_back.a_fail_back_saves_the_lost_tail_and_makes_a_standby_again],
+    "mirror": [
+        *losses.CASES,
+        ways_back.the_check_of_the_way_back_finds_each_loss,
+        ways_back.a_fail_back_saves_the_lost_tail_and_makes_a_standby_again,
+    ],
     "mirror-kafka": [
         *losses.CASES,
-        ways_back.a_roll_back_brings_the_later_records_but_no_commits,
         *from_kafka.CASES,
     ],
 }

@@ -41,19 +41,48 @@ def a_drill_is_named_and_its_records_are_saved(it: Move) -> None:
     it.copy_once()
     it.ask("promote", "--force")
     it.here.write(it.topic, "abc")
-    expect(it.shortfalls("verify"), (0, set()))
+    unsure = {f"cannot-tell:{it.topic}"}
+    expect([it.shortfalls("plan"), it.shortfalls("verify")], [(0, set()), (1, unsure)])
     # The copy is longer than its source, so the ends alone hide this record.
     it.source.write(it.topic, "x")
     later = {f"written-later:{it.topic}/0"}
-    expect([it.shortfalls("plan"), it.shortfalls("verify")], [(1, later), (1, later)])
-    expect(it.shortfalls("verify", f"--accept=written-later:{it.topic}"), (0, set()))
+    expect([it.shortfalls("plan"), it.shortfalls("verify")], [(1, later), (1, later | unsure)])
+    expect(it.shortfalls("verify", "--accept=written-later:*", "--accept=cannot-tell:*"), (0, set()))
     fails("no topic can be copied", lambda: it.cluster.plimsoll(*it.words("run")))
 
-    expect(it.ask("recopy", "--dry-run")["topics"][0]["only_here"], 3)
-    [done] = it.ask("recopy")["topics"]
-    expect([record[3] for record in it.here.contents(done["saved_in"])], [b"a", b"b", b"c"])
+    for flags in ([], ["--dry-run"], ["--save-in=/no/such/folder"]):
+        it.refuses("recopy", "may have the only copy", *flags)
+    expect(it.ask("recopy", "--discard", "--dry-run")["topics"][0]["only_here"], 3)
+    expect([record[3] for record in it.recopy()], [b"a", b"b", b"c"])
     it.copy_once()
     it.expect_equal()
+
+
+def after_the_promotion_only_the_source_counts(it: Move) -> None:
+    it.begin(10, CLEANED)
+    it.source.commit(it.topic, 5)
+    it.copy_once()
+    it.ask("promote")
+    it.here.write(it.topic, [3], value=None)
+    it.here.clean(it.topic, 3)
+    it.here.commit(it.topic, 11)
+    expect(it.shortfalls("verify"), (0, set()))
+    it.source.commit(it.topic, 10)
+    expect(it.shortfalls("verify"), (1, {f"commit:{it.topic}@{it.topic}/0"}))
+
+
+def a_forced_promotion_counts_what_it_deletes(it: Move) -> None:
+    it.source.create(it.topic, 1, {"retention.ms": str(7 * DAY_MS)})
+    for days in (30, 1):
+        it.source.write(it.topic, range(5), timestamp=time.time_ns() // 10**6 - days * DAY_MS)
+    it.source.commit(it.topic, 2)
+    it.copy_once()
+    fails("cannot be used with", lambda: it.cluster.plimsoll(*it.words("promote"), "--force"))
+    for flags in (["--dry-run"], []):
+        it.refuses("promote", "the offsets 2 to 4 (up to 3 records), which the group", "--force", *flags)
+    said = it.ask("promote", "--force", "--accept=unread:*")
+    assert "(up to 5 records)" in str(said["warnings"]), said
+    expect(it.here.committed(it.topic), {(it.topic, 0): 5})
 
 
 def a_shortfall_of_a_running_mirror_raises_the_alert(shared: Move) -> None:
@@ -128,6 +157,27 @@ def a_protected_copy_keeps_deleted_records_within_its_limits(it: Move) -> None:
         until("the retention", lambda: it.here.ends(it.topic) == (5, 10))
 
 
+def a_protected_copy_keeps_its_retention_and_a_deleted_group_is_named(it: Move) -> None:
+    it.begin(5, {"retention.ms": str(7 * DAY_MS)})
+    it.source.commit(it.topic, 2)
+    it.copy_once()
+    it.cluster.plimsoll("topic", "alter", it.topic, "--protection=on")
+    it.source.configure("topic", it.topic, {"retention.ms": str(DAY_MS)})
+    it.source.admin.delete_consumer_groups([it.topic])[it.topic].result()
+    for flags in (["--dry-run"], []):
+        named = {one["id"] for one in it.ask("promote", *flags)["shortfalls"]}
+        assert {f"own-settings:{it.topic}", f"commit:{it.topic}"} <= named, named
+    expect(it.here.setting(it.topic, "retention.ms"), str(7 * DAY_MS))
+
+
+def our_default_for_compression_applies(shared: Move) -> None:
+    with shared.elsewhere() as it:
+        it.cluster.plimsoll("topic", "defaults", "set", "--compression", "zstd")
+        it.begin(1)
+        it.copy_once()
+        expect(it.here.setting(it.topic, "compression.type"), "zstd")
+
+
 def a_slow_first_copy_ends_and_its_keys_are_compared(it: Move) -> None:
     it.source.create(it.topic, 1, CLEANED | {"delete.retention.ms": "100"})
     producer = it.source.producer({"batch.num.messages": 2})
@@ -142,6 +192,10 @@ CASES = [
     our_limits_delete_nothing_before_the_promotion,
     a_commit_of_our_own_is_compared_also_in_a_dry_run,
     a_drill_is_named_and_its_records_are_saved,
+    after_the_promotion_only_the_source_counts,
+    a_forced_promotion_counts_what_it_deletes,
+    a_protected_copy_keeps_its_retention_and_a_deleted_group_is_named,
+    our_default_for_compression_applies,
     a_shortfall_of_a_running_mirror_raises_the_alert,
     a_group_that_has_moved_in_part_gets_its_other_commits,
     a_command_on_a_copy_acts_or_is_refused,

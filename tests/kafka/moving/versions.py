@@ -73,7 +73,7 @@ def kafka_3_3_has_no_topic_ids(given: Given) -> None:
     it.refuses("promote", "has another record at offset")
     with it.running():
         it.await_stop("truncated")
-        expect(it.ask("recopy")["topics"][0]["only_here"], 10)
+        expect(len(it.recopy()), 10)
         it.await_copy()
     it.expect_equal()
 
@@ -102,7 +102,7 @@ def kafka_3_9_elects_a_broker_that_lacks_records(given: Given) -> None:
         it.await_stop("truncated its log at offset 5")
     with it.running():
         it.refuses("promote", "truncated")
-        expect(it.ask("recopy")["topics"][0]["only_here"], 3)
+        expect(len(it.recopy()), 3)
         it.await_copy()
         it.expect_equal()
         expect(it.ask("promote")["age_ms"], 0)
