@@ -1,6 +1,6 @@
 //! Counts the records that our limits will delete when a promotion lets them act, and finds the groups that have not read them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use plimsoll_client::Client;
@@ -105,9 +105,12 @@ pub(crate) async fn find(
     });
     let mut moved_commits = Commits::new();
     for (group, commits) in groups {
-        for (id, commit) in commits {
-            let Some((name, their_start, doomed)) = cuts.get(&id) else { continue };
-            let unread = doomed.start.max(commit.offset)..doomed.end;
+        let topics: BTreeSet<TopicId> = commits.keys().map(|id| id.topic_id).collect();
+        for (&id, (name, their_start, doomed)) in cuts.iter().filter(|(id, _)| topics.contains(&id.topic_id))
+        {
+            // The group has read nothing of a partition in which it has no commit.
+            let commit = commits.get(&id);
+            let unread = doomed.start.max(commit.map_or(0, |it| it.offset))..doomed.end;
             if may_have_records(host, client, name, id, &unread).await {
                 let detail = format!(
                     "{}, which the group has not read; let it read on, or raise the limits here",
@@ -115,11 +118,11 @@ pub(crate) async fn find(
                 );
                 entries.add(Kind::Unread, Subject::Commit(&group, name, id.index), State::Lasting, detail);
             }
-            if (*their_start..doomed.end).contains(&commit.offset) {
+            if let Some(commit) = commit.filter(|it| (*their_start..doomed.end).contains(&it.offset)) {
                 moved_commits
                     .entry(group.clone())
                     .or_default()
-                    .insert(id, Commit { offset: doomed.end, ..commit });
+                    .insert(id, Commit { offset: doomed.end, ..commit.clone() });
             }
         }
     }

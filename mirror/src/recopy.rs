@@ -100,7 +100,7 @@ impl OwnRecords {
         protection::allow_deletion(name, &ours.config.unwrap_or_default())
             .map_err(|detail| MirrorError::Short(vec![detail.message]))?;
         let pairs: Vec<Pair> = topics::pairs(topic_id, ours, &layout.topics[name]).collect();
-        let partings = partings(mirror, layout, notes, ours, &pairs).await?;
+        let partings = partings(mirror, layout, notes, topic_id, ours, &pairs).await?;
         let ends = our_ends(mirror, topic_id).await?;
         let mut unread = VecDeque::new();
         for (index, log) in (0_u32..).zip(&ends) {
@@ -190,6 +190,7 @@ async fn partings(
     mirror: &Mirror,
     layout: &Layout,
     notes: &StoredNotes,
+    topic_id: TopicId,
     ours: &TopicInfo,
     pairs: &[Pair],
 ) -> Result<Vec<Parting>, MirrorError> {
@@ -197,7 +198,7 @@ async fn partings(
         let names = [ours.name.clone()];
         let told =
             catalog::settings(&mirror.source, layout, &names, Some(PARTED_AT)).await?.remove(&ours.name);
-        let origin = format!("{} {} ", mirror.client.cluster_id(), pairs[0].id.topic_id);
+        let origin = format!("{} {topic_id} ", mirror.client.cluster_id());
         let told = told.transpose()?.unwrap_or_default();
         let offsets = told.iter().find_map(|it| it.value.strip_prefix(&origin)).unwrap_or_default();
         return Ok(offsets.split(' ').map(|offset| Parting::At(offset.parse().unwrap_or(0))).collect());

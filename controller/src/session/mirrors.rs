@@ -40,10 +40,14 @@ fn is_admin(scope: &Scope) -> bool {
     scope.allows(v1::Operation::Admin, Resource::Cluster)
 }
 
-/// Counts the shortfalls that the caller may not see, and leaves them out.
+/// Leaves out the commits and the shortfalls that the caller may not see, and counts these shortfalls.
 fn visible(mut notes: v1::MirrorNotes, scope: &Scope) -> v1::MirrorNotes {
-    let Some(account) = notes.account.as_mut().filter(|_| !is_admin(scope)) else { return notes };
+    if is_admin(scope) {
+        return notes;
+    }
     let sees_group = |group: &str| scope.allows(v1::Operation::Describe, Resource::Group(group));
+    notes.source_commits.retain(|commits| sees_group(&commits.group));
+    let Some(account) = &mut notes.account else { return notes };
     account.shortfalls.retain(|shortfall| {
         let is_visible = !shortfall.topic.is_empty()
             && scope.sees(&shortfall.topic)

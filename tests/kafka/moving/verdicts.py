@@ -72,11 +72,14 @@ def after_the_promotion_only_the_source_counts(it: Move) -> None:
 
 
 def a_forced_promotion_counts_what_it_deletes(it: Move) -> None:
-    it.source.create(it.topic, 1, {"retention.ms": str(7 * DAY_MS)})
-    for days in (30, 1):
-        it.source.write(it.topic, range(5), timestamp=time.time_ns() // 10**6 - days * DAY_MS)
+    it.source.create(it.topic, 2, {"retention.ms": str(7 * DAY_MS)})
+    for partition, days in ((1, 30), (1, 1), (0, 30), (0, 1)):
+        old_ms = time.time_ns() // 10**6 - days * DAY_MS
+        it.source.write(it.topic, range(5), partition=partition, timestamp=old_ms)
     it.source.commit(it.topic, 2)
     it.copy_once()
+    # The group has no commit in this partition.
+    it.refuses("promote", f"unread:{it.topic}@{it.topic}/1", "--force")
     fails("cannot be used with", lambda: it.cluster.plimsoll(*it.words("promote"), "--force"))
     for flags in (["--dry-run"], []):
         it.refuses("promote", "the offsets 2 to 4 (up to 3 records), which the group", "--force", *flags)
