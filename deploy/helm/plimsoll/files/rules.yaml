@@ -110,12 +110,11 @@ groups:
           max by (cluster, controller) (plimsoll:finding{code="CONTROLLER_DOWN"}) == 1
           or max by (cluster, controller) (plimsoll:finding{code="CONTROLLER_DOWN"} and on (cluster, controller) ALERTS{alertname="PlimsollControllerDown", alertstate="firing"})
           or max by (cluster, controller) (plimsoll:unconfirmed{alertname="PlimsollControllerDown"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: CONTROLLER_DOWN, from: leader }
         annotations:
           summary: "controller {{ $labels.controller }}: The leading controller has not heard from another controller for two seconds"
-          remedy: "Start that controller, or repair its network. If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`)."
+          remedy: "Start that controller, or repair its network or its disk. If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`)."
           next: |-
             plimsoll cluster status
           runbook: "docs/runbooks.md#controller_down"
@@ -125,7 +124,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="CONTROLLER_DISK"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="CONTROLLER_DISK"} and on (cluster, instance) ALERTS{alertname="PlimsollControllerDisk", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollControllerDisk"})
-        for: 1m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: CONTROLLER_DISK, from: server }
         annotations:
@@ -140,7 +138,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="METADATA_NEARFULL"}) == 1
           or max by (cluster) (plimsoll:finding{code="METADATA_NEARFULL"} and on (cluster) ALERTS{alertname="PlimsollMetadataNearFull", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollMetadataNearFull"})
-        for: 5m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: METADATA_NEARFULL, from: controllers }
         annotations:
@@ -155,7 +152,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="RECOVERING"}) == 1
           or max by (cluster) (plimsoll:finding{code="RECOVERING"} and on (cluster) ALERTS{alertname="PlimsollRecovering", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollRecovering"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: RECOVERING, from: all }
         annotations:
@@ -170,14 +166,13 @@ groups:
           max by (cluster, subject, spu) (plimsoll:finding{code="SPU_OFFLINE"}) == 1
           or max by (cluster, subject, spu) (plimsoll:finding{code="SPU_OFFLINE"} and on (cluster, subject, spu) ALERTS{alertname="PlimsollSpuOffline", alertstate="firing"})
           or max by (cluster, subject, spu) (plimsoll:unconfirmed{alertname="PlimsollSpuOffline"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: SPU_OFFLINE, from: controllers }
         annotations:
           summary: "{{ $labels.subject }}: A storage node has sent no heartbeat for too long, or its port refuses connections"
           remedy: "Start the node again. If it will not come back, move its replicas to other nodes (`plimsoll spu drain SPU`). When it has none left, remove it (`plimsoll spu remove SPU`)."
           next: |-
-            plimsoll spu list
+            plimsoll spu drain {{ $labels.spu }} --dry-run
           runbook: "docs/runbooks.md#spu_offline"
 
       - alert: PlimsollSpuSuspect
@@ -185,7 +180,6 @@ groups:
           max by (cluster, spu) (plimsoll:finding{code="SPU_SUSPECT"}) == 1
           or max by (cluster, spu) (plimsoll:finding{code="SPU_SUSPECT"} and on (cluster, spu) ALERTS{alertname="PlimsollSpuSuspect", alertstate="firing"})
           or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollSpuSuspect"})
-        for: 5m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: SPU_SUSPECT, from: controllers }
         annotations:
@@ -200,7 +194,6 @@ groups:
           max by (cluster, spu) (plimsoll:finding{code="MEMORY_LOW"}) == 1
           or max by (cluster, spu) (plimsoll:finding{code="MEMORY_LOW"} and on (cluster, spu) ALERTS{alertname="PlimsollMemoryLow", alertstate="firing"})
           or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollMemoryLow"})
-        for: 5m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: MEMORY_LOW, from: node }
         annotations:
@@ -215,7 +208,6 @@ groups:
           max by (cluster, spu) (plimsoll:finding{code="MEMORY_CRITICAL"}) == 1
           or max by (cluster, spu) (plimsoll:finding{code="MEMORY_CRITICAL"} and on (cluster, spu) ALERTS{alertname="PlimsollMemoryCritical", alertstate="firing"})
           or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollMemoryCritical"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: MEMORY_CRITICAL, from: node }
         annotations:
@@ -230,7 +222,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="OPEN_FILES"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="OPEN_FILES"} and on (cluster, instance) ALERTS{alertname="PlimsollOpenFiles", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollOpenFiles"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: OPEN_FILES, from: server }
         annotations:
@@ -245,7 +236,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="CERTIFICATE_EXPIRES"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="CERTIFICATE_EXPIRES"} and on (cluster, instance) ALERTS{alertname="PlimsollCertificateExpires", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollCertificateExpires"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, from: server }
         annotations:
@@ -260,7 +250,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="CERTIFICATE_ENDING"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="CERTIFICATE_ENDING"} and on (cluster, instance) ALERTS{alertname="PlimsollCertificateEnding", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollCertificateEnding"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: CERTIFICATE_ENDING, from: server }
         annotations:
@@ -275,7 +264,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="ISSUER_NO_KEYS"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="ISSUER_NO_KEYS"} and on (cluster, instance) ALERTS{alertname="PlimsollIssuerNoKeys", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollIssuerNoKeys"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: ISSUER_NO_KEYS, from: server }
         annotations:
@@ -290,7 +278,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="ISSUER_KEYS_OLD"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="ISSUER_KEYS_OLD"} and on (cluster, instance) ALERTS{alertname="PlimsollIssuerKeysOld", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollIssuerKeysOld"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: ISSUER_KEYS_OLD, from: server }
         annotations:
@@ -305,7 +292,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="REVOCATION_LIST_UNUSABLE"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="REVOCATION_LIST_UNUSABLE"} and on (cluster, instance) ALERTS{alertname="PlimsollRevocationListUnusable", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollRevocationListUnusable"})
-        for: 1m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: REVOCATION_LIST_UNUSABLE, from: server }
         annotations:
@@ -320,7 +306,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="REVOCATION_LIST_OUTDATED"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="REVOCATION_LIST_OUTDATED"} and on (cluster, instance) ALERTS{alertname="PlimsollRevocationListOutdated", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollRevocationListOutdated"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: REVOCATION_LIST_OUTDATED, from: server }
         annotations:
@@ -335,14 +320,13 @@ groups:
           max by (cluster, subject, spu, volume) (plimsoll:finding{code="VOLUME_FAILED"}) == 1
           or max by (cluster, subject, spu, volume) (plimsoll:finding{code="VOLUME_FAILED"} and on (cluster, subject, spu, volume) ALERTS{alertname="PlimsollVolumeFailed", alertstate="firing"})
           or max by (cluster, subject, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollVolumeFailed"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: VOLUME_FAILED, from: controllers }
         annotations:
-          summary: "{{ $labels.subject }}: A disk returned an IO error, failed an fsync, or is gone"
-          remedy: "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes. To give the disk up, restart the node without its directory: the finding ends when its replicas are rebuilt."
+          summary: "{{ $labels.subject }}: A disk returned an IO error, failed an fsync, or is not mounted"
+          remedy: "The volume recovers automatically when its disk works or is mounted again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes. To give the disk up, restart the node without its directory: the finding ends when its replicas are rebuilt."
           next: |-
-            plimsoll disk --spu {{ $labels.spu }}
+            plimsoll disk replace --spu {{ $labels.spu }} --dry-run
           runbook: "docs/runbooks.md#volume_failed"
 
       - alert: PlimsollVolumeStalled
@@ -350,7 +334,6 @@ groups:
           max by (cluster, subject, spu, volume) (plimsoll:finding{code="VOLUME_STALLED"}) == 1
           or max by (cluster, subject, spu, volume) (plimsoll:finding{code="VOLUME_STALLED"} and on (cluster, subject, spu, volume) ALERTS{alertname="PlimsollVolumeStalled", alertstate="firing"})
           or max by (cluster, subject, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollVolumeStalled"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: VOLUME_STALLED, from: controllers }
         annotations:
@@ -365,12 +348,11 @@ groups:
           max by (cluster, subject) (plimsoll:finding{code="OBJECT_STORE_FAILED"}) == 1
           or max by (cluster, subject) (plimsoll:finding{code="OBJECT_STORE_FAILED"} and on (cluster, subject) ALERTS{alertname="PlimsollObjectStoreFailed", alertstate="firing"})
           or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollObjectStoreFailed"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: OBJECT_STORE_FAILED, from: controllers }
         annotations:
           summary: "{{ $labels.subject }}: A storage node can't use the object store"
-          remedy: "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
+          remedy: "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. If the content of the store is gone for good, run `plimsoll cluster object-store --start-afresh`. A cluster that was started from a back-up needs `plimsoll cluster restore`."
           next: |-
             plimsoll doctor
           runbook: "docs/runbooks.md#object_store_failed"
@@ -380,7 +362,6 @@ groups:
           max by (cluster, spu) (plimsoll:finding{code="TIERING_STOPPED"}) == 1
           or max by (cluster, spu) (plimsoll:finding{code="TIERING_STOPPED"} and on (cluster, spu) ALERTS{alertname="PlimsollTieringStopped", alertstate="firing"})
           or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollTieringStopped"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: TIERING_STOPPED, from: node }
         annotations:
@@ -395,7 +376,6 @@ groups:
           max by (cluster, subject, spu, volume) (plimsoll:finding{code="DISK_FULL"}) == 1
           or max by (cluster, subject, spu, volume) (plimsoll:finding{code="DISK_FULL"} and on (cluster, subject, spu, volume) ALERTS{alertname="PlimsollDiskFull", alertstate="firing"})
           or max by (cluster, subject, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollDiskFull"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: DISK_FULL, from: controllers }
         annotations:
@@ -410,7 +390,6 @@ groups:
           max by (cluster, subject) (plimsoll:finding{code="TOPIC_FILLS_DISK"}) == 1
           or max by (cluster, subject) (plimsoll:finding{code="TOPIC_FILLS_DISK"} and on (cluster, subject) ALERTS{alertname="PlimsollTopicFillsDisk", alertstate="firing"})
           or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollTopicFillsDisk"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: TOPIC_FILLS_DISK, from: controllers }
         annotations:
@@ -425,7 +404,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="TOPIC_FULL"}) == 1
           or max by (cluster) (plimsoll:finding{code="TOPIC_FULL"} and on (cluster) ALERTS{alertname="PlimsollTopicFull", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollTopicFull"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: TOPIC_FULL, from: all }
         annotations:
@@ -440,7 +418,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="TOPIC_NEAR_LIMIT"}) == 1
           or max by (cluster) (plimsoll:finding{code="TOPIC_NEAR_LIMIT"} and on (cluster) ALERTS{alertname="PlimsollTopicNearLimit", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollTopicNearLimit"})
-        for: 1m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: TOPIC_NEAR_LIMIT, from: all }
         annotations:
@@ -455,11 +432,10 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="DISK_NEARFULL"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="DISK_NEARFULL"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollDiskNearFull", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollDiskNearFull"})
-        for: 5m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: DISK_NEARFULL, from: node }
         annotations:
-          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume has passed its mark for reclaim or throttle"
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume has passed its mark for reclaim or throttle, in bytes or in inodes"
           remedy: "Make room before the volume reaches its read-only mark."
           next: |-
             plimsoll disk plan --spu {{ $labels.spu }}
@@ -470,22 +446,34 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="RECLAIM_BLOCKED"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="RECLAIM_BLOCKED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollReclaimBlocked", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollReclaimBlocked"})
-        for: 5m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: RECLAIM_BLOCKED, from: node }
         annotations:
           summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume is short of space, and retention and the topics do not allow enough records to be deleted"
-          remedy: "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the records that stay, and the reason."
+          remedy: "Shorten retention, delete a topic, or make room. `plimsoll disk plan` names the records that stay, and the reason."
           next: |-
             plimsoll disk plan --spu {{ $labels.spu }}
           runbook: "docs/runbooks.md#reclaim_blocked"
+
+      - alert: PlimsollReclaimCannotKeepUp
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="RECLAIM_CANNOT_KEEP_UP"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="RECLAIM_CANNOT_KEEP_UP"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollReclaimCannotKeepUp", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollReclaimCannotKeepUp"})
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: RECLAIM_CANNOT_KEEP_UP, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume is below its mark of reclaim, and by its forecast it will be full within 4 hours"
+          remedy: "Slow the writers down, add a node, or make room."
+          next: |-
+            plimsoll disk plan --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#reclaim_cannot_keep_up"
 
       - alert: PlimsollFlapping
         expr: |
           max by (cluster, spu, volume) (plimsoll:finding{code="DISK_HELD"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="DISK_HELD"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollFlapping", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollFlapping"})
-        for: 30s
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: DISK_HELD, from: node }
         annotations:
@@ -500,7 +488,6 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="DISK_UNKNOWN"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="DISK_UNKNOWN"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollDiskUnknown", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollDiskUnknown"})
-        for: 5m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: DISK_UNKNOWN, from: controllers }
         annotations:
@@ -515,7 +502,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="PARTITION_NO_LEADER"}) == 1
           or max by (cluster) (plimsoll:finding{code="PARTITION_NO_LEADER"} and on (cluster) ALERTS{alertname="PlimsollNoLeader", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollNoLeader"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: consequence, code: PARTITION_NO_LEADER, from: controllers }
         annotations:
@@ -530,7 +516,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="PARTITION_BELOW_MIN_IN_SYNC"}) == 1
           or max by (cluster) (plimsoll:finding{code="PARTITION_BELOW_MIN_IN_SYNC"} and on (cluster) ALERTS{alertname="PlimsollBelowMinInSync", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollBelowMinInSync"})
-        for: 2m
         keep_firing_for: 5m
         labels: { severity: page, kind: consequence, code: PARTITION_BELOW_MIN_IN_SYNC, from: controllers }
         annotations:
@@ -545,7 +530,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="PARTITION_REFUSES"}) == 1
           or max by (cluster) (plimsoll:finding{code="PARTITION_REFUSES"} and on (cluster) ALERTS{alertname="PlimsollPartitionRefuses", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollPartitionRefuses"})
-        for: 2m
         keep_firing_for: 5m
         labels: { severity: page, kind: consequence, code: PARTITION_REFUSES, from: controllers }
         annotations:
@@ -560,7 +544,6 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="PARTITION_UNDER_REPLICATED"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="PARTITION_UNDER_REPLICATED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollUnderReplicated", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollUnderReplicated"})
-        for: 5m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: consequence, code: PARTITION_UNDER_REPLICATED, from: controllers }
         annotations:
@@ -575,7 +558,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="OFFSETS_FEW_COPIES"}) == 1
           or max by (cluster) (plimsoll:finding{code="OFFSETS_FEW_COPIES"} and on (cluster) ALERTS{alertname="PlimsollOffsetsFewCopies", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollOffsetsFewCopies"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: OFFSETS_FEW_COPIES, from: controllers }
         annotations:
@@ -590,7 +572,6 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="CLEANING_STOPPED"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="CLEANING_STOPPED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollCleaningStopped", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollCleaningStopped"})
-        for: 1m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: CLEANING_STOPPED, from: node }
         annotations:
@@ -605,7 +586,6 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="REPLICA_STOPPED"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="REPLICA_STOPPED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollReplicaStopped", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollReplicaStopped"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: REPLICA_STOPPED, from: node }
         annotations:
@@ -620,7 +600,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="RECORDS_LOST"}) == 1
           or max by (cluster) (plimsoll:finding{code="RECORDS_LOST"} and on (cluster) ALERTS{alertname="PlimsollRecordsLost", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollRecordsLost"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: RECORDS_LOST, from: all }
         annotations:
@@ -635,7 +614,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="OBJECTS_LOST"}) == 1
           or max by (cluster) (plimsoll:finding{code="OBJECTS_LOST"} and on (cluster) ALERTS{alertname="PlimsollObjectsLost", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollObjectsLost"})
-        for: 30s
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: OBJECTS_LOST, from: controllers }
         annotations:
@@ -650,7 +628,6 @@ groups:
           max by (cluster, subject) (plimsoll:finding{code="BACKUP_BEHIND"}) == 1
           or max by (cluster, subject) (plimsoll:finding{code="BACKUP_BEHIND"} and on (cluster, subject) ALERTS{alertname="PlimsollBackupBehind", alertstate="firing"})
           or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollBackupBehind"})
-        for: 30s
         keep_firing_for: 10m
         labels: { severity: ticket, kind: fault, code: BACKUP_BEHIND, from: controllers }
         annotations:
@@ -665,7 +642,6 @@ groups:
           max by (cluster, subject) (plimsoll:finding{code="MIRROR_BEHIND"}) == 1
           or max by (cluster, subject) (plimsoll:finding{code="MIRROR_BEHIND"} and on (cluster, subject) ALERTS{alertname="PlimsollMirrorBehind", alertstate="firing"})
           or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollMirrorBehind"})
-        for: 30s
         keep_firing_for: 10m
         labels: { severity: ticket, kind: fault, code: MIRROR_BEHIND, from: controllers }
         annotations:
@@ -680,7 +656,6 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="RECORDS_SET_ASIDE"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="RECORDS_SET_ASIDE"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollRecordsSetAside", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollRecordsSetAside"})
-        for: 1m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: RECORDS_SET_ASIDE, from: node }
         annotations:
@@ -695,12 +670,11 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="REPLICA_DAMAGED"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="REPLICA_DAMAGED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollReplicaDamaged", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollReplicaDamaged"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: REPLICA_DAMAGED, from: node }
         annotations:
-          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment"
-          remedy: "Do what the finding says: start the nodes with the other replicas and mount their disks, or make room on the disk. The replica is then filled automatically. If a disk damages records repeatedly, replace it."
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A replica lacks records, because its disk lost a file or changed bytes"
+          remedy: "The replica is filled automatically from the others. If the finding names an obstacle, start their nodes and mount their disks, or make room on the disk. If a disk damages records repeatedly, replace it."
           next: |-
             plimsoll disk --spu {{ $labels.spu }}
           runbook: "docs/runbooks.md#replica_damaged"
@@ -710,7 +684,6 @@ groups:
           max by (cluster, group) (plimsoll:finding{code="UNREAD_RECORDS_DELETED"}) == 1
           or max by (cluster, group) (plimsoll:finding{code="UNREAD_RECORDS_DELETED"} and on (cluster, group) ALERTS{alertname="PlimsollUnreadRecordsDeleted", alertstate="firing"})
           or max by (cluster, group) (plimsoll:unconfirmed{alertname="PlimsollUnreadRecordsDeleted"})
-        for: 30s
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: UNREAD_RECORDS_DELETED, from: all }
         annotations:
@@ -725,7 +698,6 @@ groups:
           max by (cluster, group) (plimsoll:finding{code="UNREAD_RECORDS_AT_RISK"}) == 1
           or max by (cluster, group) (plimsoll:finding{code="UNREAD_RECORDS_AT_RISK"} and on (cluster, group) ALERTS{alertname="PlimsollUnreadRecordsAtRisk", alertstate="firing"})
           or max by (cluster, group) (plimsoll:unconfirmed{alertname="PlimsollUnreadRecordsAtRisk"})
-        for: 1m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: UNREAD_RECORDS_AT_RISK, from: all }
         annotations:
@@ -740,7 +712,6 @@ groups:
           max by (cluster, group) (plimsoll:finding{code="GROUP_LAG"}) == 1
           or max by (cluster, group) (plimsoll:finding{code="GROUP_LAG"} and on (cluster, group) ALERTS{alertname="PlimsollGroupLag", alertstate="firing"})
           or max by (cluster, group) (plimsoll:unconfirmed{alertname="PlimsollGroupLag"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: GROUP_LAG, from: all }
         annotations:
@@ -755,7 +726,6 @@ groups:
           max by (cluster, group) (plimsoll:finding{code="DEAD_LETTERS_WAIT"}) == 1
           or max by (cluster, group) (plimsoll:finding{code="DEAD_LETTERS_WAIT"} and on (cluster, group) ALERTS{alertname="PlimsollDeadLettersWait", alertstate="firing"})
           or max by (cluster, group) (plimsoll:unconfirmed{alertname="PlimsollDeadLettersWait"})
-        for: 1m
         keep_firing_for: 5m
         labels: { severity: page, kind: fault, code: DEAD_LETTERS_WAIT, from: all }
         annotations:
@@ -770,7 +740,6 @@ groups:
           max by (cluster, group) (plimsoll:finding{code="JOBS_DROPPED"}) == 1
           or max by (cluster, group) (plimsoll:finding{code="JOBS_DROPPED"} and on (cluster, group) ALERTS{alertname="PlimsollJobsDropped", alertstate="firing"})
           or max by (cluster, group) (plimsoll:unconfirmed{alertname="PlimsollJobsDropped"})
-        for: 30s
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: JOBS_DROPPED, from: all }
         annotations:
@@ -785,7 +754,6 @@ groups:
           max by (cluster, spu, volume) (plimsoll:finding{code="OFFSETS_NEARFULL"}) == 1
           or max by (cluster, spu, volume) (plimsoll:finding{code="OFFSETS_NEARFULL"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollOffsetsNearFull", alertstate="firing"})
           or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollOffsetsNearFull"})
-        for: 1m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: OFFSETS_NEARFULL, from: node }
         annotations:
@@ -800,7 +768,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="TRANSACTION_OLD"}) == 1
           or max by (cluster) (plimsoll:finding{code="TRANSACTION_OLD"} and on (cluster) ALERTS{alertname="PlimsollTransactionOld", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollTransactionOld"})
-        for: 1m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: TRANSACTION_OLD, from: all }
         annotations:
@@ -815,14 +782,13 @@ groups:
           max by (cluster, receiver) (plimsoll:finding{code="WATCHDOG"}) == 1
           or max by (cluster, receiver) (plimsoll:finding{code="WATCHDOG"} and on (cluster, receiver) ALERTS{alertname="PlimsollNotificationsWait", alertstate="firing"})
           or max by (cluster, receiver) (plimsoll:unconfirmed{alertname="PlimsollNotificationsWait"})
-        for: 2m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: WATCHDOG, from: leader }
         annotations:
           summary: "{{ $labels.receiver }}: A receiver does not take notifications"
           remedy: "Repair the receiver, or correct its URL in the settings of the controllers. Then run `plimsoll alert test`."
           next: |-
-            plimsoll alert list
+            plimsoll alert test
           runbook: "docs/runbooks.md#watchdog"
 
       - alert: PlimsollClusterHeadroom
@@ -830,7 +796,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="CLUSTER_HEADROOM"}) == 1
           or max by (cluster) (plimsoll:finding{code="CLUSTER_HEADROOM"} and on (cluster) ALERTS{alertname="PlimsollClusterHeadroom", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollClusterHeadroom"})
-        for: 30m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: CLUSTER_HEADROOM, from: all }
         annotations:
@@ -845,7 +810,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="MOVE_STALLED"}) == 1
           or max by (cluster) (plimsoll:finding{code="MOVE_STALLED"} and on (cluster) ALERTS{alertname="PlimsollMoveStalled", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollMoveStalled"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: MOVE_STALLED, from: leader }
         annotations:
@@ -860,7 +824,6 @@ groups:
           max by (cluster, spu) (plimsoll:finding{code="NO_ROOM_TO_MOVE"}) == 1
           or max by (cluster, spu) (plimsoll:finding{code="NO_ROOM_TO_MOVE"} and on (cluster, spu) ALERTS{alertname="PlimsollNoRoomToMove", alertstate="firing"})
           or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollNoRoomToMove"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: NO_ROOM_TO_MOVE, from: leader }
         annotations:
@@ -875,7 +838,6 @@ groups:
           max by (cluster) (plimsoll:finding{code="RACK_SHARED"}) == 1
           or max by (cluster) (plimsoll:finding{code="RACK_SHARED"} and on (cluster) ALERTS{alertname="PlimsollRackShared", alertstate="firing"})
           or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollRackShared"})
-        for: 30m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: RACK_SHARED, from: controllers }
         annotations:
@@ -890,7 +852,6 @@ groups:
           max by (cluster, instance) (plimsoll:finding_of_server{code="CLOCKS_DIFFER"}) == 1
           or max by (cluster, instance) (plimsoll:finding_of_server{code="CLOCKS_DIFFER"} and on (cluster, instance) ALERTS{alertname="PlimsollClocksDiffer", alertstate="firing"})
           or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollClocksDiffer"})
-        for: 10m
         keep_firing_for: 10m
         labels: { severity: ticket, kind: warning, code: CLOCKS_DIFFER, from: server }
         annotations:
