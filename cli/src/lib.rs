@@ -382,7 +382,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 77] = [
+    const FREE_TEXT: [&str; 78] = [
         "advertise",
         "allow-host",
         "audience",
@@ -460,6 +460,7 @@ mod tests {
         "user-claim",
         "user-group",
         "volume",
+        "wait-for-groups",
     ];
 
     fn parsed(words: &str, leave_out: &str, more: &str) -> Result<(), clap::error::ErrorKind> {

@@ -33,7 +33,7 @@ codes! {
         effect "While it leads, no topics, partitions or replicas are added. Votes, elections, deletions, and changes of settings and of volume states still work."
         remedy "Make room on the disk of that controller. It recovers automatically."
         next "Free room on that disk, and the controller goes on by itself." "plimsoll cluster status"
-        follows [DiskFull, DiskHeld]
+        follows [TopicFillsDisk, DiskFull, DiskHeld, DiskNearFull]
         alert ticket(60, Per::Server, Source::Subject);
     MetadataNearFull "METADATA_NEARFULL" Degraded
         says "The metadata nearly fills the controllers' journals." "New topics will soon be refused."

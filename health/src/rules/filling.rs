@@ -1,4 +1,4 @@
-//! What fills a volume, and what would end that. The cause is what has grown, not what is large.
+//! The cause of a filling volume, and the way out. The cause is the topic or program that has grown, not the largest.
 
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::forecast::full_in_ms;

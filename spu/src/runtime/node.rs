@@ -55,7 +55,7 @@ pub struct VolumeTuning {
     pub dirty_bytes_max: u64,
     /// Number of logs that keep their file open, for all volumes together. Default 256.
     pub open_logs_max: usize,
-    /// Size of the journal of a controller in the same process and data directory. It does not count as other files. Default 0.
+    /// Size of the journal and the ballast of a controller in the same process and data directory. It does not count as other files. Default 0.
     pub controller_bytes: u64,
     /// Time and speed of scrubs.
     pub scrub: ScrubSettings,

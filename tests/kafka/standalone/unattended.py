@@ -120,8 +120,8 @@ def a_full_disk_is_healthy_for_consumers_and_the_journal_is_no_other_file(laptop
     server = laptop.serve(disk / "data", "--create-topic", "events")
     write_with_kafka(server.at["kafka"], "events", b"kept")
     volume = json.loads(laptop.type("disk -o json", server).stdout)["volumes"][0]
-    # The journal has two files of this size.
-    assert volume["others_bytes"] < 16 << 20, volume
+    # The ballast has this size, and each file of the journal twice as much.
+    assert volume["others_bytes"] < 8 << 20, volume
     until("the topic for offsets", lambda: succeeds(laptop, "topic describe __offsets", server))
     laptop.type("group list", server)
     disks.fill(disk)

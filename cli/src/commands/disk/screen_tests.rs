@@ -279,6 +279,8 @@ fn a_topic_floods_the_disk() {
     let mut cluster = Cluster::new(1, 100 * GIB, 94 * GIB);
     cluster.leave(6 * GIB, SpaceHold::Retention);
     cluster.grow(Some(TOPIC), 9 * GIB, false);
+    cluster.facts().controller_bytes = 16_384;
+    cluster.status.controllers[0].disk_full = true;
     let reason =
         "it has grown by 4GiB, and 1GiB of room are left; it takes records again with 1GiB more".to_owned();
     cluster.facts().runaways =

@@ -247,7 +247,7 @@ impl StandaloneFile {
             listen: own.spu_listen,
             advertise: own.spu_advertise,
             controllers: vec![LISTEN_DEFAULT.to_owned()],
-            controller_bytes: 2 * plan.settings.journal.file_bytes,
+            controller_bytes: 2 * plan.settings.journal.file_bytes + plan.settings.metadata.ballast_bytes,
             ..self.node.clone()
         };
         settings.validate()?;
