@@ -1,6 +1,6 @@
 //! A consumer group: its members, and how far it has read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::jobs::{self, Jobs};
 use crate::words::counted;
+use crate::lags::Unread;
 use crate::{ChangeSummary, PlanError, stops};
 
 /// Number of partitions that are asked at the same time.
@@ -39,6 +40,12 @@ pub struct Described {
     pub partitions_unknown: usize,
     /// Records between the committed offsets and the oldest records that still exist.
     pub deleted_unread: u64,
+}
+
+impl Described {
+    pub fn unread(&self) -> Unread {
+        Unread::new(self.lag, self.partitions_unknown > 0)
+    }
 }
 
 #[derive(Serialize)]
@@ -195,12 +202,15 @@ async fn describe_in(
             .insert(PartitionId { topic_id, index: offset.partition }, (offset.offset, offset.committed_ms));
     }
     let mut offsets = Vec::new();
-    let mut all: Vec<PartitionId> = owners.keys().chain(committed.keys()).copied().collect();
-    for (&topic_id, topic) in client.metadata().topics.iter().filter(|(_, topic)| topic.waits_for(group)) {
-        all.extend(topic.partitions.iter().map(|info| PartitionId { topic_id, index: info.index }));
+    let mut all: BTreeSet<PartitionId> = owners.keys().chain(committed.keys()).copied().collect();
+    // The nodes count the same partitions.
+    let used: BTreeSet<TopicId> = all.iter().map(|partition| partition.topic_id).collect();
+    for (&topic_id, topic) in &client.metadata().topics {
+        let is_read = used.contains(&topic_id) || members.iter().any(|it| it.topics.contains(&topic.name));
+        if (is_read && !described.is_queue) || topic.waits_for(group) {
+            all.extend(topic.partitions.iter().map(|info| PartitionId { topic_id, index: info.index }));
+        }
     }
-    all.sort_unstable();
-    all.dedup();
     // A deleted topic has no end offset.
     all.retain(|it| {
         only.is_none_or(|topic| it.topic_id == topic) && client.metadata().partition(it).is_some()

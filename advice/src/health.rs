@@ -9,7 +9,7 @@ pub use plimsoll_health::{
 };
 use plimsoll_host::Host;
 
-use crate::lags::{self, Lag};
+use crate::lags::{self, Lags};
 use crate::status::{ask_each_controller, status_of};
 
 /// Number of log entries whose events are searched for the start of a problem.
@@ -63,9 +63,7 @@ async fn look_with(
 pub struct Examined {
     /// Has all findings of `cluster health`, the worst first.
     pub looked: Looked,
-    pub lags: Vec<Lag>,
-    /// Unread records that the nodes have deleted since they started, by group.
-    pub deleted_unread: std::collections::BTreeMap<String, u64>,
+    pub lags: Lags,
     /// Absent if no controller leads.
     pub alerts: Option<ListAlertsResponse>,
 }
@@ -74,8 +72,7 @@ pub struct Examined {
 pub async fn examine(client: &Client, host: &Host) -> Result<Examined, AdminError> {
     let admin = client.admin().timeout_at_most(EVENTS_MAX);
     let alerts = async { admin.list_alerts().await.ok() };
-    let (looked, (lags, deleted_unread)) =
-        tokio::join!(look_with(client, host, alerts), lags::ask_with_losses(client, host));
+    let (looked, lags) = tokio::join!(look_with(client, host, alerts), lags::ask(client, host));
     let (looked, alerts) = looked?;
-    Ok(Examined { looked, lags, deleted_unread, alerts })
+    Ok(Examined { looked, lags, alerts })
 }

@@ -117,7 +117,7 @@ fn is_other_cluster(client: &Client, status: &ClusterStatusResponse) -> bool {
 
 impl Figures {
     fn new(found: Examined, client: &Client, at: Duration, before: Option<&Self>) -> Self {
-        let Examined { looked, lags, deleted_unread, alerts } = found;
+        let Examined { looked, lags, alerts } = found;
         let status = looked.status;
         let (volumes, volumes_at) = match before.filter(|_| !is_led(&status)) {
             Some(before) => (before.volumes.clone(), before.volumes_at),
@@ -140,8 +140,8 @@ impl Figures {
             volumes_at,
             forecast,
             events,
-            lags,
-            deleted_unread,
+            lags: lags.each,
+            deleted_unread: lags.deleted_unread,
             alerts,
             traffic,
         }

@@ -5,6 +5,7 @@ use plimsoll_proto::access::{Caller, Resource};
 use plimsoll_proto::copies::{DEFAULT_MAX, LEFT_TO_CLUSTER};
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::settings::FOR_CREATION;
+use plimsoll_proto::settings::group::EXPECTED;
 use plimsoll_proto::settings::table::FLUSH;
 use plimsoll_proto::settings::{flush, letters, minimum};
 use plimsoll_proto::topic::KafkaSettings;
@@ -58,6 +59,9 @@ pub(super) async fn change(
     let mut fields = changes.topic_defaults.iter().map(|change| change.field.as_str());
     if fields.any(|field| FOR_CREATION.iter().any(|setting| setting.field == field)) {
         state.feature_level().require(Feature::CreationDefaults).map_err(|detail| *detail)?;
+    }
+    if changes.groups.iter().any(|change| change.name == EXPECTED.name && change.value.is_some()) {
+        state.feature_level().require(Feature::ExpectedLag).map_err(|detail| *detail)?;
     }
     changes.groups.iter_mut().try_for_each(|change| sign(permit, change))?;
     let changed = state.settings().changed(&changes).map_err(|error| answer::invalid(error.to_string()))?;

@@ -1,5 +1,5 @@
-//! The settings of a group. Those that begin with `consumer.` act on members with `group.protocol=consumer`, and the others
-//! on share groups.
+//! The settings of a group. Those that begin with `consumer.` act on members with `group.protocol=consumer`,
+//! [`EXPECTED`] on all groups, and the others on share groups.
 
 use super::kafka::{KafkaSetting, Values};
 use crate::v1::ClusterSettings;
@@ -27,6 +27,12 @@ pub const LETTER_TOPIC: &KafkaSetting =
     &KafkaSetting { name: "errors.deadletterqueue.topic.name", default: Some(""), values: Values::Topic };
 /// The setting with which a topic takes dead letters. Nodes write them without the permissions of a user.
 pub const LETTER_CONSENT: &str = "errors.deadletterqueue.group.enable";
+/// With `lag`, health does not report that the group is behind. With `loss`, it does not report its lost records either.
+pub const EXPECTED: &KafkaSetting = &KafkaSetting {
+    name: "health.expected",
+    default: Some("nothing"),
+    values: Values::OneOf(&["nothing", "lag", "loss"]),
+};
 /// The first record of a partition that the group has not used before.
 pub const SHARE_START: &KafkaSetting =
     &KafkaSetting { name: "share.auto.offset.reset", default: Some("latest"), values: Values::Start };
@@ -72,6 +78,7 @@ pub const ALL: &[&KafkaSetting] = &[
     SESSION_TIMEOUT,
     LETTER_COPIES,
     LETTER_TOPIC,
+    EXPECTED,
     SHARE_START,
     SHARE_DELIVERIES,
     SHARE_HEARTBEAT,

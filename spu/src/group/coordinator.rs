@@ -398,6 +398,14 @@ impl Coordinator {
         topics.map_or(Reading::Unknown, Reading::Topics)
     }
 
+    /// Each group of consumers with members, and a number that changes with each of its rebalances.
+    pub(super) fn epochs(&self) -> impl Iterator<Item = (&str, u64)> {
+        let own = self.groups.iter().filter(|(_, group)| !group.members.is_empty());
+        let classic = self.classic.iter().filter(|(_, group)| !group.members.is_empty());
+        own.map(|(name, group)| (name.as_str(), group.epoch))
+            .chain(classic.map(|(name, group)| (name.as_str(), group.rebalances())))
+    }
+
     /// Number of members of each group that this coordinator knows.
     pub(super) fn members(&self) -> BTreeMap<&str, usize> {
         let classic = self.classic.iter().map(|(name, group)| (name.as_str(), group.members.len()));

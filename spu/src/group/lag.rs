@@ -1,4 +1,4 @@
-//! Fetches the offsets of groups from their coordinators, for the partitions whose lag this node reports.
+//! Fetches the offsets of groups from their coordinators, for the partitions that this node leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,15 +11,18 @@ use plimsoll_proto::v1;
 use plimsoll_proto::v1::group_client::GroupClient;
 use tonic::transport::Channel;
 
-use crate::runtime::{NodeHandle, lag_counter};
+use crate::runtime::NodeHandle;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const ASK_MAX: Duration = Duration::from_secs(3);
+/// With an older answer, a group that commits would seem to have stopped.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// Runs until the node stops. If a coordinator does not answer, its last answer stays.
+/// Runs until the node stops.
 pub(super) async fn follow(host: Host, node: NodeHandle) {
     let mut stopping = node.stopping();
     let mut channels: BTreeMap<String, Channel> = BTreeMap::new();
+    let mut answered_at: BTreeMap<SpuId, Duration> = BTreeMap::new();
     loop {
         tokio::select! {
             biased;
@@ -28,7 +31,8 @@ pub(super) async fn follow(host: Host, node: NodeHandle) {
         }
         let image = node.metadata();
         let wanted = coordinators(&image, node.identity().0);
-        node.offsets().commits().retain_fetched(|spu| wanted.contains(spu));
+        answered_at.retain(|spu, at| wanted.contains(spu) && host.clock.now() < *at + ANSWER_AGE_MAX);
+        node.offsets().commits().retain_fetched(|spu| answered_at.contains_key(spu));
         channels.retain(|address, _| wanted.iter().any(|spu| image.address(*spu) == Some(address)));
         let asked = wanted.iter().filter_map(|spu| {
             let address = image.address(*spu)?;
@@ -41,25 +45,26 @@ pub(super) async fn follow(host: Host, node: NodeHandle) {
             Some(fetch(&host, &node, *spu, channels.get(address)?.clone()))
         });
         let asked: Vec<_> = asked.collect();
-        futures::future::join_all(asked).await;
+        let answered = futures::future::join_all(asked).await.into_iter().flatten();
+        answered_at.extend(answered.map(|spu| (spu, host.clock.now())));
     }
 }
 
-/// The other coordinators for which this node counts some partition.
+/// The other coordinators, if this node leads a partition.
 fn coordinators(image: &MetadataImage, me: SpuId) -> BTreeSet<SpuId> {
-    let Some(offsets) = image.topic_by_name(OFFSETS_TOPIC) else { return BTreeSet::new() };
-    let mut found: BTreeSet<SpuId> = offsets.partitions.iter().map(|info| SpuId(info.leader)).collect();
     let topics = image.topics.values().filter(|topic| topic.name != OFFSETS_TOPIC);
-    let partitions = topics.flat_map(|topic| &topic.partitions);
-    found.retain(|spu| *spu != me && partitions.clone().any(|partition| lag_counter(partition, *spu) == me));
-    found
+    let leads = topics.flat_map(|topic| &topic.partitions).any(|partition| partition.leader == me.0);
+    let stores =
+        image.topic_by_name(OFFSETS_TOPIC).filter(|_| leads).into_iter().flat_map(|it| &it.partitions);
+    stores.map(|store| SpuId(store.leader)).filter(|spu| *spu != me).collect()
 }
 
-async fn fetch(host: &Host, node: &NodeHandle, coordinator: SpuId, channel: Channel) {
+/// Returns the coordinator if it has answered.
+async fn fetch(host: &Host, node: &NodeHandle, coordinator: SpuId, channel: Channel) -> Option<SpuId> {
     let request =
         v1::GroupCommitsRequest { cluster_id: node.cluster_id().to_bytes(), spu_id: node.identity().0.0 };
     let mut client = GroupClient::new(channel);
-    if let Ok(Ok(answer)) = host.clock.timeout(ASK_MAX, client.group_commits(request)).await {
-        node.offsets().commits().fetched(coordinator, answer.into_inner());
-    }
+    let answer = host.clock.timeout(ASK_MAX, client.group_commits(request)).await.ok()?.ok()?;
+    node.offsets().commits().fetched(coordinator, answer.into_inner());
+    Some(coordinator)
 }

@@ -280,7 +280,7 @@ impl Group for GroupService {
         let (node, asked) = (&self.node, request.into_inner());
         node.check_cluster(&asked.cluster_id)?;
         let commits = node.offsets().commits();
-        Ok(Response::new(commits.for_node(&node.metadata(), node.identity().0, SpuId(asked.spu_id))))
+        Ok(Response::new(commits.for_node(&node.metadata(), SpuId(asked.spu_id))))
     }
 
     async fn lower_floors(

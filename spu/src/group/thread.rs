@@ -40,6 +40,8 @@ const RETRY: Duration = Duration::from_millis(100);
 const EXPIRED_AT_ONCE: usize = 32;
 /// Pause before the next check, if one could not finish.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
+/// Pause between two reports of the members to the meter of lags.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 type Reply<T> = oneshot::Sender<Result<T, ErrorDetail>>;
 
@@ -136,6 +138,7 @@ pub(super) struct GroupThread {
     pub(super) waiting: Waiting,
     /// Time of the next search for held requests whose clients have gone.
     forget_gone_at: Duration,
+    report_members_at: Duration,
     next_ticket: Ticket,
     under_way: FuturesUnordered<BoxFuture<'static, Done>>,
     expiry: Expiry,
@@ -157,6 +160,7 @@ pub(super) fn start(
         held: BTreeMap::new(),
         waiting: Waiting::default(),
         forget_gone_at: Duration::ZERO,
+        report_members_at: Duration::ZERO,
         next_ticket: 0,
         under_way: FuturesUnordered::new(),
         expiry: Expiry::new(offsets_retention, host.clock.now()),
@@ -379,6 +383,25 @@ impl GroupThread {
             self.forget_gone_at = now + IDLE;
             self.held.retain(|_, reply| !reply.is_closed());
             self.waiting.forget_gone();
+        }
+        if now >= self.report_members_at {
+            self.report_members_at = now + REPORT_EVERY;
+            self.report_members();
+        }
+    }
+
+    fn report_members(&self) {
+        let (commits, now_ms) = (self.node.offsets().commits(), self.node.noted_ms());
+        for (store, here) in &self.led {
+            let Some(coordinator) = &here.coordinator else { continue };
+            for (group, epoch) in coordinator.epochs() {
+                let topics = if let Reading::Topics(topics) = coordinator.reading(group) {
+                    Some(topics)
+                } else {
+                    None
+                };
+                commits.see_members(*store, group, topics, epoch, now_ms);
+            }
         }
     }
 

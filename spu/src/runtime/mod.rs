@@ -46,7 +46,7 @@ pub use handle::throttle::{ReplicationThrottle, Side};
 pub(crate) use handle::timeline::TimelineHandle;
 pub use handle::transactions::TransactionsHandle;
 pub(crate) use messages::work::Condition;
-pub use meter::commits::{Commits, lag_counter};
+pub use meter::commits::Commits;
 pub use metrics::{NodeMetrics, VolumeMetrics};
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeTuning};
 pub use plimsoll_storage::log::{AbortedTransaction, KnownProducer};

@@ -23,7 +23,7 @@ pub(super) fn table_of(lags: &[Lag], wide: bool) -> String {
             one_cell(&lag.group).into(),
             lag.topic.clone(),
             words::span(lag.lag_ms),
-            lag.unread_records.to_string(),
+            lag.unread().to_string(),
             expires,
             if lag.next_to_go { "unread records" } else { "read ones" }.to_owned(),
         ]
@@ -48,6 +48,7 @@ mod tests {
             unread_records: 7,
             expires_in_ms: Some(30_000),
             next_to_go: true,
+            is_partial: false,
         };
         let text = table_of(&vec![lag; 12], false);
         assert!(text.contains("billing  orders  1 min 30 s  7       in 30 s  unread records"), "{text}");

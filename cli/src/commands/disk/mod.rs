@@ -195,7 +195,8 @@ async fn show(args: DiskArgs, host: &Host) -> Outcome {
     let mut volumes: Vec<Volume> = status.spus.iter().flat_map(volumes_of).collect();
     volumes.retain(|volume| args.spu.is_none_or(|spu| spu == volume.spu));
     volumes.sort_by(|a, b| (a.spu, &a.path).cmp(&(b.spu, &b.path)));
-    let (sizes, mut groups) = tokio::join!(sizes::ask(&client, host, None), lags::ask(&client, host));
+    let (sizes, lags) = tokio::join!(sizes::ask(&client, host, None), lags::ask(&client, host));
+    let mut groups = lags.each;
     let topics = topics::taken(&sizes, &volumes, &image);
     groups.retain(|lag| topics.iter().any(|topic| topic.topic == lag.topic));
     let missing =

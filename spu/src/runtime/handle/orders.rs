@@ -154,7 +154,7 @@ impl<'a> OrdersHandle<'a> {
         self.order(volume_id, |reply| Order::Scrub { only_tell, reply }).await
     }
 
-    /// Returns the groups that have not read everything in the partitions of the volume that this node counts. Does not
+    /// Returns the groups that have not read everything in the partitions that the volume leads. Does not
     /// wait for the volume.
     ///
     /// # Errors

@@ -21,6 +21,8 @@ const WRITERS_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A node that has just started does not know the offsets of groups yet. An earlier sample would show a false lag of zero.
 const FIRST_SAMPLE_MIN: Duration = Duration::from_secs(10);
+/// If a sample is later than this, the process has stood still.
+const LATE_MAX: Duration = Duration::from_secs(3);
 
 /// Takes a sample at each tick, until the node is gone.
 pub(super) async fn take_samples(node: Weak<Inner>, clock: Clock) {
@@ -34,10 +36,19 @@ pub(super) async fn take_samples(node: Weak<Inner>, clock: Clock) {
         clock.sleep(until_tick + TICK).await;
     }
     loop {
-        clock.sleep(due.saturating_sub(clock.now())).await;
+        let wakes_at = due.max(clock.now());
+        clock.sleep_until(wakes_at).await;
         let Some(inner) = node.upgrade() else { return };
         let ticks = 1 + millis(clock.now().saturating_sub(due)) / tick_ms;
-        let sample = sample(&inner);
+        let mut sample = sample(&inner);
+        if clock.now() > wakes_at + LATE_MAX {
+            // Other replicas have led meanwhile, and have counted these lags.
+            let image = inner.shared.image();
+            let is_alone = |id: &TopicId| {
+                image.topics.get(id).and_then(|it| it.config).is_some_and(|it| it.replicas == 1)
+            };
+            sample.lags.retain(|(_, topic), _| is_alone(topic));
+        }
         timeline(&inner).note(tick, ticks, sample);
         tick += ticks;
         due += Duration::from_millis(ticks * tick_ms);

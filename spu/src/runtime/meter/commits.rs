@@ -1,19 +1,22 @@
 //! Committed offsets of groups, for their lag.
 //!
-//! One node counts each partition of a group. That is the coordinator of the group if it has an in-sync replica.
-//! Otherwise it is the leader of the partition, which fetches the offset from the coordinator.
+//! The leader of a partition counts the lag of all groups there, and fetches their offsets from the coordinators. A group counts
+//! in each partition of a topic in which it has a commit, to which a member subscribes, or that names it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use plimsoll_proto::group::GROUP_BYTES_MAX;
-use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
+use plimsoll_proto::group::{GROUP_BYTES_MAX, OFFSETS_TOPIC, coordinator_partition};
+use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::locks::IgnorePoison as _;
-use plimsoll_proto::v1;
+use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::settings::kafka::items;
+use plimsoll_proto::v1::{self, GroupObstacle};
 use plimsoll_storage::offsets::{GroupOffsets, OffsetValue, OffsetsTable};
 use prost::Message as _;
 
+use super::members::Members;
 use crate::runtime::convert::partition_of;
 
 /// Largest number of offsets that are looked at, for each partition of the offsets topic.
@@ -32,8 +35,12 @@ pub(crate) struct Commit {
     pub(crate) partition: PartitionId,
     /// Its next record to read.
     pub(crate) offset: Offset,
-    /// True if the group had members, and has none now.
-    pub(crate) is_abandoned: bool,
+    /// Cluster time of the commit; 0 if it is not known.
+    pub(crate) committed_ms: u64,
+    /// The obstacle that the coordinator knows: no members, or rebalances.
+    pub(crate) obstacle: GroupObstacle,
+    /// False without a commit, and in a topic that the members have dropped. Then the lag raises no finding.
+    pub(crate) is_watched: bool,
 }
 
 impl Commit {
@@ -44,31 +51,40 @@ impl Commit {
             topic_id: self.partition.topic_id.to_bytes(),
             partition: self.partition.index,
             offset: self.offset.get(),
-            is_abandoned: self.is_abandoned,
+            is_abandoned: self.obstacle == GroupObstacle::NoMembers,
+            committed_ms: self.committed_ms,
+            is_rebalancing: self.obstacle == GroupObstacle::Rebalances,
         };
         let bytes = wire.encoded_len();
-        answer.commits.push(wire);
+        let list = if self.is_watched { &mut answer.commits } else { &mut answer.unwatched };
+        list.push(wire);
         bytes
     }
 
-    fn from_wire(wire: v1::GroupCommit) -> Option<Self> {
+    fn from_wire(wire: v1::GroupCommit, is_watched: bool) -> Option<Self> {
         Some(Self {
             partition: partition_of(&wire.topic_id, wire.partition)?,
             group: wire.group.into(),
             offset: Offset::new(wire.offset).ok()?,
-            is_abandoned: wire.is_abandoned,
+            committed_ms: wire.committed_ms,
+            obstacle: obstacle(wire.is_abandoned, wire.is_rebalancing),
+            is_watched,
         })
     }
 }
 
-/// The node that counts the lag in a partition for the groups of a coordinator.
-pub fn lag_counter(partition: &v1::PartitionInfo, coordinator: SpuId) -> SpuId {
-    let is_here = partition.leader == 0 || partition.in_sync.contains(&coordinator.0);
-    if is_here { coordinator } else { SpuId(partition.leader) }
+fn obstacle(is_abandoned: bool, is_rebalancing: bool) -> GroupObstacle {
+    match (is_abandoned, is_rebalancing) {
+        (true, _) => GroupObstacle::NoMembers,
+        (false, true) => GroupObstacle::Rebalances,
+        (false, false) => GroupObstacle::Unspecified,
+    }
 }
 
-fn counter_of(image: &MetadataImage, commit: &Commit, coordinator: SpuId) -> SpuId {
-    image.partition(&commit.partition).map_or(coordinator, |partition| lag_counter(partition, coordinator))
+/// The partition of the offsets topic that a group belongs to.
+fn store_of<'a>(image: &'a MetadataImage, group: &str) -> Option<&'a v1::PartitionInfo> {
+    let stores = &image.topic_by_name(OFFSETS_TOPIC)?.partitions;
+    stores.get(saturate::<usize>(coordinator_partition(group, saturate::<u32>(stores.len()))))
 }
 
 type Kept = Arc<Vec<Commit>>;
@@ -94,28 +110,55 @@ pub struct Commits {
     kept: Mutex<BTreeMap<PartitionId, Kept>>,
     /// Their dormant offsets, with the same keys.
     dormant: Mutex<BTreeMap<PartitionId, Dormant>>,
+    /// Their members, with the same keys. Lock `dormant` first.
+    members: Mutex<BTreeMap<PartitionId, BTreeMap<String, Members>>>,
     /// Groups of other coordinators.
     fetched: Mutex<BTreeMap<SpuId, Kept>>,
     unread: Mutex<BTreeMap<Arc<str>, u64>>,
 }
 
 impl Commits {
-    /// Takes the offsets in a partition that this node leads; `None` if it does not lead any more.
-    pub(crate) fn learn(&self, of: PartitionId, table: Option<&OffsetsTable>, is_crowded: bool) {
-        let found = table.map(|table| {
-            self.with_dormant(of, |dormant| {
-                dormant.is_store_crowded = is_crowded;
-                Arc::new(committed(table, dormant))
-            })
+    /// Takes the offsets in a partition that this node leads.
+    pub(crate) fn learn(
+        &self,
+        of: PartitionId,
+        table: &OffsetsTable,
+        is_crowded: bool,
+        image: &MetadataImage,
+        now_ms: u64,
+    ) {
+        let found = self.with_dormant(of, |dormant| {
+            dormant.is_store_crowded = is_crowded;
+            let mut members = self.members.lock().ignore_poison();
+            let members = members.entry(of).or_default();
+            members.retain(|group, _| table.groups().contains_key(group));
+            let mut found = committed(table, dormant, members, image, now_ms);
+            let topics = topics_of_groups(&found, of.index, table, members, image);
+            let room = OFFSETS_MAX - found.len();
+            found.extend(uncommitted(&topics, table, image).take(room));
+            found
         });
-        if found.is_none() {
-            self.dormant.lock().ignore_poison().remove(&of);
-        }
-        let mut kept = self.kept.lock().ignore_poison();
-        match found {
-            Some(found) => drop(kept.insert(of, found)),
-            None => drop(kept.remove(&of)),
-        }
+        self.kept.lock().ignore_poison().insert(of, Arc::new(found));
+    }
+
+    /// Forgets a partition of the offsets topic that this node does not lead any more.
+    pub(crate) fn forget(&self, of: PartitionId) {
+        self.dormant.lock().ignore_poison().remove(&of);
+        self.members.lock().ignore_poison().remove(&of);
+        self.kept.lock().ignore_poison().remove(&of);
+    }
+
+    /// Takes the topics and the epoch of a group with members in the store `of`.
+    pub(crate) fn see_members(
+        &self,
+        of: PartitionId,
+        group: &str,
+        topics: Option<BTreeSet<String>>,
+        epoch: u64,
+        now_ms: u64,
+    ) {
+        let mut members = self.members.lock().ignore_poison();
+        members.entry(of).or_default().entry(group.to_owned()).or_default().see(topics, epoch, now_ms);
     }
 
     fn with_dormant<T>(&self, of: PartitionId, work: impl FnOnce(&mut Dormant) -> T) -> T {
@@ -154,23 +197,26 @@ impl Commits {
         self.kept.lock().ignore_poison().values().cloned().collect()
     }
 
-    /// Visits the offsets whose lag the node `me` counts.
+    /// Visits the offsets that the node `me` knows. Only the present coordinator of a group counts, so none comes twice.
     pub(crate) fn each(&self, image: &MetadataImage, me: SpuId, mut visit: impl FnMut(&Commit)) {
         let own = self.own().into_iter().map(|kept| (me, kept));
         let fetched = self.fetched.lock().ignore_poison().clone();
         for (coordinator, kept) in own.chain(fetched) {
-            let is_counted = |commit: &&Commit| counter_of(image, commit, coordinator) == me;
-            kept.iter().filter(is_counted).for_each(&mut visit);
+            let is_present = |commit: &&Commit| {
+                store_of(image, &commit.group).is_some_and(|store| store.leader == coordinator.0)
+            };
+            kept.iter().filter(is_present).for_each(&mut visit);
         }
     }
 
-    /// The offsets of this coordinator whose lag the node `asker` counts.
-    pub fn for_node(&self, image: &MetadataImage, me: SpuId, asker: SpuId) -> v1::GroupCommitsResponse {
+    /// The offsets of this coordinator in the partitions that the node `asker` leads.
+    pub fn for_node(&self, image: &MetadataImage, asker: SpuId) -> v1::GroupCommitsResponse {
         let own = self.own();
         let commits = own.iter().flat_map(|kept| kept.iter());
         let mut answer = v1::GroupCommitsResponse::default();
         let mut bytes = 0;
-        for commit in commits.filter(|commit| counter_of(image, commit, me) == asker) {
+        let is_led = |partition| image.partition(partition).is_some_and(|info| info.leader == asker.0);
+        for commit in commits.filter(|commit| is_led(&commit.partition)) {
             if bytes + ENTRY_BYTES_MAX > ANSWER_BYTES_MAX {
                 break;
             }
@@ -181,8 +227,9 @@ impl Commits {
 
     /// Takes the answer of another coordinator.
     pub fn fetched(&self, coordinator: SpuId, answer: v1::GroupCommitsResponse) {
-        let commits = Arc::new(answer.commits.into_iter().filter_map(Commit::from_wire).collect());
-        self.fetched.lock().ignore_poison().insert(coordinator, commits);
+        let watched = answer.commits.into_iter().filter_map(|wire| Commit::from_wire(wire, true));
+        let others = answer.unwatched.into_iter().filter_map(|wire| Commit::from_wire(wire, false));
+        self.fetched.lock().ignore_poison().insert(coordinator, Arc::new(watched.chain(others).collect()));
     }
 
     /// Forgets the answers of the coordinators that are not `wanted` any more.
@@ -207,67 +254,128 @@ impl Commits {
     }
 }
 
-fn is_abandoned(group: &GroupOffsets) -> bool {
-    group.group.is_some_and(|note| !note.has_members)
-}
-
-fn committed(table: &OffsetsTable, dormant: &Dormant) -> Vec<Commit> {
+fn committed(
+    table: &OffsetsTable,
+    dormant: &Dormant,
+    members: &BTreeMap<String, Members>,
+    image: &MetadataImage,
+    now_ms: u64,
+) -> Vec<Commit> {
     // Most dormant groups are so as a whole, which a comparison of the pointers shows.
     let groups = table.groups().iter().filter(|(name, group)| dormant.groups.get(*name) != Some(*group));
     let commits = groups.flat_map(|(name, group)| {
         let awake =
             group.offsets.iter().filter(move |(partition, value)| !dormant.has(name, partition, value));
+        let members = members.get(name);
+        let is_abandoned = group.group.is_some_and(|note| !note.has_members);
+        let obstacle = obstacle(is_abandoned, members.is_some_and(|it| it.keep_rebalancing(now_ms)));
         let name: Arc<str> = name.as_str().into();
-        awake.map(move |(partition, value)| Commit {
-            group: name.clone(),
-            partition: *partition,
-            offset: value.offset,
-            is_abandoned: is_abandoned(group),
+        awake.map(move |(partition, value)| {
+            let is_dropped =
+                members.zip(image.topics.get(&partition.topic_id)).is_some_and(|(members, topic)| {
+                    members.have_dropped(&topic.name, value.committed_ms) && !topic.waits_for(&name)
+                });
+            Commit {
+                group: name.clone(),
+                partition: *partition,
+                offset: value.offset,
+                committed_ms: value.committed_ms,
+                obstacle,
+                is_watched: !is_dropped,
+            }
         })
     });
     commits.take(OFFSETS_MAX).collect()
 }
 
+/// Each group of one store with each topic that it reads.
+fn topics_of_groups(
+    committed: &[Commit],
+    store: u32,
+    table: &OffsetsTable,
+    members: &BTreeMap<String, Members>,
+    image: &MetadataImage,
+) -> BTreeSet<(Arc<str>, TopicId)> {
+    let mut found: BTreeSet<_> =
+        committed.iter().map(|it| (it.group.clone(), it.partition.topic_id)).collect();
+    for (group, members) in members {
+        if table.groups().get(group).and_then(|stored| stored.group).is_some_and(|note| note.has_members) {
+            let topics = members.topics.iter().filter_map(|name| image.topic_by_name(name));
+            let ids = topics.filter_map(|topic| TopicId::from_slice(&topic.topic_id).ok());
+            found.extend(ids.map(|id| (group.as_str().into(), id)));
+        }
+    }
+    for (id, topic) in &image.topics {
+        let named = items(topic.named_groups());
+        let here = named.filter(|group| store_of(image, group).is_some_and(|own| own.index == store));
+        found.extend(here.map(|group| (group.into(), *id)));
+    }
+    found
+}
+
+/// The partitions of these topics without a commit. A share group has its own rule for where it begins.
+fn uncommitted<'a>(
+    topics: &'a BTreeSet<(Arc<str>, TopicId)>,
+    table: &'a OffsetsTable,
+    image: &'a MetadataImage,
+) -> impl Iterator<Item = Commit> + 'a {
+    topics.iter().flat_map(move |(group, topic_id)| {
+        let stored = table.groups().get(&**group);
+        let all = image.topics.get(topic_id).into_iter().flat_map(|topic| &topic.partitions);
+        all.map(move |info| PartitionId { topic_id: *topic_id, index: info.index })
+            .filter(move |id| {
+                stored.is_none_or(|stored| !stored.is_queue() && !stored.offsets.contains_key(id))
+            })
+            .map(move |partition| Commit {
+                group: group.clone(),
+                partition,
+                offset: Offset::ZERO,
+                committed_ms: 0,
+                obstacle: GroupObstacle::Unspecified,
+                is_watched: false,
+            })
+    })
+}
+
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::ids::TopicId;
-
     use super::*;
 
     #[test]
-    fn exactly_one_node_counts_each_partition() {
+    fn the_leader_of_a_partition_gets_its_commits_from_the_present_coordinator() {
+        let topic = |name: &str, leaders: &[u32]| {
+            let info = |(index, leader): (u32, &u32)| v1::PartitionInfo {
+                index,
+                leader: *leader,
+                ..Default::default()
+            };
+            let partitions = (0..).zip(leaders).map(info).collect();
+            v1::TopicInfo { name: name.to_owned(), partitions, ..Default::default() }
+        };
         let topic_id = TopicId([1; 16]);
-        // Node 1 coordinates. It is in sync in partition 0 only.
-        let partitions = [(0, 2, vec![1, 2]), (1, 2, vec![2, 3]), (2, 3, vec![2, 3])];
-        let info =
-            |(index, leader, in_sync)| v1::PartitionInfo { index, leader, in_sync, ..Default::default() };
         let mut image = MetadataImage::empty();
-        image.topics.insert(
-            topic_id,
-            v1::TopicInfo { partitions: partitions.map(info).to_vec(), ..Default::default() },
-        );
-        let offset = Offset::new(7).expect("small");
+        image.topics.insert(topic_id, topic("t", &[2, 3]));
+        image.topics.insert(TopicId([2; 16]), topic(OFFSETS_TOPIC, &[1]));
         let commit = |index| Commit {
             group: "g".into(),
             partition: PartitionId { topic_id, index },
-            offset,
-            is_abandoned: true,
-        };
-        let counted = |commits: &Commits, me| {
-            let mut found = Vec::new();
-            commits.each(&image, SpuId(me), |commit| found.push(commit.clone()));
-            found
+            offset: Offset::new(7).expect("small"),
+            committed_ms: 9,
+            obstacle: GroupObstacle::Rebalances,
+            is_watched: index == 0,
         };
         let coordinator = Commits::default();
-        let kept = Arc::new((0..3).map(commit).collect());
+        let kept = Arc::new((0..2).map(commit).collect());
         coordinator.kept.lock().expect("no panic").insert(commit(0).partition, kept);
-        assert_eq!(counted(&coordinator, 1), [commit(0)]);
-        for (leader, index) in [(2, 1), (3, 2)] {
+        for (leader, index) in [(2, 0), (3, 1)] {
             let commits = Commits::default();
-            commits.fetched(SpuId(1), coordinator.for_node(&image, SpuId(1), SpuId(leader)));
-            assert_eq!(counted(&commits, leader), [commit(index)]);
-            commits.retain_fetched(|_| false);
-            assert_eq!(counted(&commits, leader), []);
+            // Node 4 was the coordinator before.
+            for source in [1, 4] {
+                commits.fetched(SpuId(source), coordinator.for_node(&image, SpuId(leader)));
+            }
+            let mut found = Vec::new();
+            commits.each(&image, SpuId(leader), |commit| found.push(commit.clone()));
+            assert_eq!(found, [commit(index)]);
         }
     }
 

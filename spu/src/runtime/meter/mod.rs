@@ -4,6 +4,7 @@ pub(crate) mod commits;
 mod free_space;
 pub(crate) mod groups;
 pub(crate) mod history;
+mod members;
 pub(crate) mod queues;
 pub(crate) mod survey;
 pub(crate) mod timeline;

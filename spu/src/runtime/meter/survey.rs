@@ -1,11 +1,13 @@
 //! Results of the pass over the replicas that a worker makes every few seconds, for metrics that cost too much for each request.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{Offset, TopicId};
 use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::v1::GroupObstacle;
 
 use super::groups::at_risk::GroupsAtRisk;
 use super::history::{Extent, History};
@@ -13,6 +15,8 @@ use super::topics::Traffic;
 
 /// A rate that was measured over this time counts as much as all rates before it.
 const MEMORY: Duration = Duration::from_secs(60);
+/// Most refused reads that a replica remembers between two surveys.
+const REFUSED_MAX: usize = 64;
 
 /// Memory of the surveys about one replica.
 #[derive(Debug)]
@@ -25,6 +29,10 @@ pub(crate) struct Tracked {
     history: History,
     /// Retention on this node has deleted the records before this offset.
     pub(crate) expired_to: Offset,
+    /// The deleted offsets that consumers have asked for since the last survey, each up to the log start of its moment.
+    pub(crate) refused: Vec<Range<u64>>,
+    /// True if another node led at the last survey.
+    pub(crate) has_followed: bool,
     /// Log start, and the time of the record there in milliseconds since 1970.
     oldest: Option<(Offset, Option<u64>)>,
 }
@@ -37,6 +45,8 @@ impl Tracked {
             fill_bytes_per_s: 0,
             history: History::default(),
             expired_to: Offset::ZERO,
+            refused: Vec::new(),
+            has_followed: false,
             oldest: None,
         }
     }
@@ -80,6 +90,13 @@ impl Tracked {
         self.fill_bytes_per_s = blend(self.fill_bytes_per_s, std::mem::take(&mut self.stored_bytes), since);
     }
 
+    /// A consumer has asked for a deleted record.
+    pub(crate) fn refuse_read(&mut self, from: Offset, log_start: Offset) {
+        if self.refused.len() < REFUSED_MAX && self.refused.iter().all(|read| read.start != from.get()) {
+            self.refused.push(from.get()..log_start.get());
+        }
+    }
+
     /// A producer's batch was appended.
     pub(crate) fn took(&mut self, bytes: u64, records: u64) {
         self.stored_bytes += bytes;
@@ -97,7 +114,7 @@ pub(crate) struct TopicHere {
     pub(crate) readable_since_ms: Option<u64>,
 }
 
-/// Lag of a group in the partitions that this volume holds.
+/// Lag of a group in the partitions that this volume leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupLag {
     /// Age of its oldest unread record.
@@ -111,6 +128,7 @@ pub(crate) struct GroupLag {
     pub(crate) loses_in: Option<Duration>,
     /// Deleted records that the group will skip, or has just skipped.
     pub(crate) lost_records: u64,
+    pub(crate) obstacle: GroupObstacle,
 }
 
 impl GroupLag {
@@ -122,6 +140,7 @@ impl GroupLag {
         self.expires_in = self.expires_in.into_iter().chain(other.expires_in).min();
         self.loses_in = self.loses_in.into_iter().chain(other.loses_in).min();
         self.lost_records = self.lost_records.saturating_add(other.lost_records);
+        self.obstacle = self.obstacle.max(other.obstacle);
     }
 }
 

@@ -64,6 +64,7 @@ impl GroupsAtRisk {
                 unread_records: lag.records,
                 loses_in_ms: lag.loses_in.map(millis),
                 lost_records: lag.lost_records,
+                obstacle: lag.obstacle.into(),
             });
         }
         list

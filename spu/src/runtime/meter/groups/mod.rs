@@ -5,8 +5,8 @@
 //!   Backlog  ---------------+--> warning  records will be deleted unread     --> at_risk: the list for heartbeats
 //! ```
 //!
-//! The node never sees where a consumer really is. It sees commits, which come every few seconds and reach it late. So a
-//! commit below the log start proves no loss by itself.
+//! Commits come every few seconds and reach the leader late. So a commit below the log start proves no loss by itself. The group
+//! must have stopped, or the leader must have refused a read there.
 
 pub(crate) mod at_risk;
 mod loss;
@@ -15,6 +15,7 @@ mod progress;
 mod tests;
 mod warning;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use self::loss::Losses;
@@ -27,12 +28,15 @@ use self::warning::Warning;
 pub(crate) struct Sighting {
     /// The known offset of its next record.
     pub(crate) position: u64,
+    /// Time since the group committed that offset.
+    pub(crate) commit_age: Duration,
     /// The records before this offset are deleted.
     pub(crate) deleted_to: u64,
     /// Retention on this node has deleted the records before this offset.
     pub(crate) expired_to: u64,
-    /// End of the committed records.
+    /// End of the committed records, without the markers behind them.
     pub(crate) end: u64,
+    pub(crate) high_watermark: u64,
     /// True if the group had members, and has none now.
     pub(crate) is_abandoned: bool,
     pub(crate) backlog: Backlog,
@@ -55,26 +59,21 @@ pub(crate) struct GroupWatch {
     progress: Progress,
     losses: Losses,
     warning: Warning,
-    was_near_limit: bool,
 }
 
 impl GroupWatch {
     pub(crate) fn new(first: &Sighting, now: Duration) -> Self {
-        Self {
-            progress: Progress::new(first, now),
-            losses: Losses::new(first),
-            warning: Warning::default(),
-            was_near_limit: false,
-        }
+        Self { progress: Progress::new(first, now), losses: Losses::new(first), warning: Warning::default() }
     }
 
-    /// Takes a survey.
-    pub(crate) fn judge(&mut self, seen: &Sighting, now: Duration) -> Risk {
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.progress.is_stopped()
+    }
+
+    /// Takes a survey, with the deleted offsets that consumers have asked for since the last one.
+    pub(crate) fn judge(&mut self, seen: &Sighting, refused: &[Range<u64>], now: Duration) -> Risk {
         self.progress.see(seen, now);
-        // A follower does not learn why the log start of its leader has moved. Near a limit, retention is the likely cause.
-        let is_by_retention = seen.expired_to > seen.position || self.was_near_limit;
-        self.was_near_limit = seen.backlog.is_near_limit();
-        let newly_lost_records = self.losses.see(seen, &self.progress, is_by_retention, now);
+        let newly_lost_records = self.losses.see(seen, refused, &self.progress, now);
         Risk {
             lost_records: self.losses.records(now),
             newly_lost_records,

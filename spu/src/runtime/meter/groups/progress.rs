@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::numbers::saturate;
-
 use super::Sighting;
 
 /// A commit reaches the counting node within this time. The pause between two surveys comes on top.
@@ -19,10 +17,9 @@ const CATCHING_UP_PERCENT: u128 = 110;
 
 /// Sums over the recent commits, in which older ones fade.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Pace {
+struct Pace {
     read: u64,
     written: u64,
-    time: Duration,
 }
 
 impl Pace {
@@ -31,14 +28,7 @@ impl Pace {
         Self {
             read: (self.read - self.read / 4).saturating_add(step.read),
             written: (self.written - self.written / 4).saturating_add(step.written),
-            time: self.time - self.time / 4 + step.time,
         }
-    }
-
-    /// Records that the group reads within `time`.
-    pub(super) fn records_in(self, time: Duration) -> u64 {
-        let records = u128::from(self.read) * time.as_millis() / self.time.as_millis().max(1);
-        saturate::<u64>(records)
     }
 
     fn catches_up(self) -> bool {
@@ -50,11 +40,10 @@ impl Pace {
 #[derive(Debug)]
 pub(super) struct Progress {
     position: u64,
-    /// The first survey that saw the position, and the end of the log then.
-    moved_at: Duration,
+    /// The end of the log at the first survey that saw the position.
     end_at_move: u64,
-    /// The group has had unread records at this position since this time.
-    waits_since: Duration,
+    /// The group has had unread records at this position for so long.
+    waited: Duration,
     /// Length of that wait at the position before.
     rhythm: Duration,
     seen_at: Duration,
@@ -65,12 +54,13 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// The stored time of the commit tells how long the group has waited, so a new leader need not watch it first.
     pub(super) fn new(first: &Sighting, now: Duration) -> Self {
+        let is_age_known = first.position >= first.deleted_to;
         Self {
             position: first.position,
-            moved_at: now,
             end_at_move: first.end,
-            waits_since: now,
+            waited: if is_age_known { first.commit_age.min(first.backlog.lag) } else { first.commit_age },
             rhythm: Duration::ZERO,
             seen_at: now,
             delay: COMMIT_TRAVEL,
@@ -80,36 +70,34 @@ impl Progress {
     }
 
     pub(super) fn see(&mut self, seen: &Sighting, now: Duration) {
-        self.delay = COMMIT_TRAVEL + now.saturating_sub(self.seen_at);
-        self.seen_at = now;
+        let pause = now.saturating_sub(std::mem::replace(&mut self.seen_at, now));
+        self.delay = COMMIT_TRAVEL + pause;
+        self.waited += pause;
         if seen.position != self.position {
-            self.moved(seen, now);
+            self.moved(seen);
         }
         if seen.position >= seen.end {
-            self.waits_since = now;
+            self.waited = Duration::ZERO;
         }
         // A quarter more than its rhythm allows for a late commit.
         let next_commit_in =
             if seen.is_abandoned { Duration::ZERO } else { RHYTHM_USUAL.max(self.rhythm + self.rhythm / 4) };
-        self.is_stopped = now.saturating_sub(self.waits_since) >= next_commit_in + self.delay;
+        self.is_stopped = self.waited >= next_commit_in + self.delay;
     }
 
-    fn moved(&mut self, seen: &Sighting, now: Duration) {
+    fn moved(&mut self, seen: &Sighting) {
         let step = Pace {
             read: seen.position.saturating_sub(self.position),
             written: seen.end.saturating_sub(self.end_at_move),
-            time: now.saturating_sub(self.moved_at),
         };
         let trails = seen.backlog.lag > self.delay + PROCESSING;
         // A step back, or the first step after an outage, says nothing about the pace.
         let shows_pace = trails && step.read > 0 && !self.is_stopped;
         self.trailing_pace = shows_pace.then(|| self.trailing_pace.unwrap_or_default().with(step));
-        let waited = now.saturating_sub(self.waits_since);
-        self.rhythm = if waited <= RHYTHM_MAX { waited } else { Duration::ZERO };
+        self.rhythm = if self.waited <= RHYTHM_MAX { self.waited } else { Duration::ZERO };
         self.position = seen.position;
-        self.moved_at = now;
         self.end_at_move = seen.end;
-        self.waits_since = now;
+        self.waited = Duration::ZERO;
     }
 
     /// True if the group has unread records, and its next commit is overdue.
@@ -122,17 +110,8 @@ impl Progress {
         self.is_stopped || self.trailing_pace.is_some_and(|pace| !pace.catches_up())
     }
 
-    pub(super) fn trailing_pace(&self) -> Option<Pace> {
-        self.trailing_pace
-    }
-
     /// Longest time from a commit to the survey that sees it.
     pub(super) fn delay(&self) -> Duration {
         self.delay
-    }
-
-    /// The earliest time at which the group may have been at its known position.
-    pub(super) fn committed_after(&self) -> Duration {
-        self.moved_at.saturating_sub(self.delay)
     }
 }

@@ -31,12 +31,10 @@ struct Story {
     commits_every: usize,
     /// The last member leaves at this second.
     leaves_at: u64,
-    /// The group has its first commit at this second.
+    /// The node watches the group from this second on.
     begins_at: u64,
     /// True if the consumer goes on at the end of the log after a loss.
     jumps_to_end: bool,
-    /// True if the counting node does not see the reason of a deletion.
-    is_follower: bool,
 }
 
 const HEALTHY: Story = Story {
@@ -47,7 +45,6 @@ const HEALTHY: Story = Story {
     leaves_at: NEVER,
     begins_at: 0,
     jumps_to_end: false,
-    is_follower: false,
 };
 const DEAD: Story = Story { reads: |_| 0, ..HEALTHY };
 
@@ -55,6 +52,7 @@ const DEAD: Story = Story { reads: |_| 0, ..HEALTHY };
 fn run(story: Story) -> Vec<(u64, Risk)> {
     let mut commits: Vec<u64> = Vec::new();
     let mut position = 0;
+    let mut refused = Vec::new();
     let mut watch = None;
     let mut risks = Vec::new();
     for (index, second) in (0..1200_u64).enumerate() {
@@ -67,6 +65,7 @@ fn run(story: Story) -> Vec<(u64, Risk)> {
             Deletion::ByClient => commit,
         };
         if position < start && (story.reads)(second) > 0 {
+            refused.push(position..start);
             position = if story.jumps_to_end { end } else { start };
         }
         position = end.min(position + (story.reads)(second));
@@ -74,7 +73,8 @@ fn run(story: Story) -> Vec<(u64, Risk)> {
         if second % PAUSE_S == 0 && second >= story.begins_at {
             let seen = sighting(story, second, commits[index.saturating_sub(LATE_S)], start..end);
             let now = Duration::from_secs(second);
-            risks.push((second, watch.get_or_insert_with(|| GroupWatch::new(&seen, now)).judge(&seen, now)));
+            let watch = watch.get_or_insert_with(|| GroupWatch::new(&seen, now));
+            risks.push((second, watch.judge(&seen, &std::mem::take(&mut refused), now)));
         }
     }
     risks
@@ -93,12 +93,14 @@ fn sighting(story: Story, second: u64, position: u64, log: std::ops::Range<u64>)
             Deletion::ByClient => {}
         }
     }
-    let sees_retention = !story.is_follower && !matches!(story.deletion, Deletion::ByClient);
+    let sees_retention = !matches!(story.deletion, Deletion::ByClient);
     Sighting {
         position,
+        commit_age: Duration::ZERO,
         deleted_to: log.start,
         expired_to: if sees_retention { log.start } else { 0 },
         end: log.end,
+        high_watermark: log.end,
         is_abandoned: second >= story.leaves_at,
         backlog,
     }
@@ -144,7 +146,6 @@ fn a_dead_group_is_warned_halfway_and_then_loses() {
     for (name, story, warned_at, loses_at) in [
         ("size", DEAD, 100, 210),
         ("age", Story { deletion: Deletion::Age(200), ..DEAD }, 100, 210),
-        ("follower", Story { is_follower: true, ..DEAD }, 100, 210),
         ("small limit", Story { deletion: Deletion::Size(10), ..DEAD }, 45, 45),
         ("no members", Story { deletion: Deletion::Size(10), leaves_at: 0, ..DEAD }, 15, 20),
         ("after a restart", Story { begins_at: 500, leaves_at: 0, ..DEAD }, 515, 515),
@@ -179,11 +180,45 @@ fn a_loss_lasts_until_the_group_reads_on() {
 }
 
 #[test]
-fn a_slow_group_that_skips_records_is_found() {
-    for is_follower in [false, true] {
-        let story = Story { reads: |_| RATE / 2, is_follower, ..HEALTHY };
+fn a_slow_group_that_skips_records_is_found_wherever_it_goes_on() {
+    for jumps_to_end in [false, true] {
+        let story = Story { reads: |_| RATE / 2, jumps_to_end, ..HEALTHY };
         // Its first loss is at about second 400.
-        assert!(matches!(warnings(story)[..], [180..=220]), "{:?}", warnings(story));
-        assert!(matches!(losses(story)[..], [400..=460]), "{:?}", losses(story));
+        assert!(matches!(warnings(story)[..], [180..=220, ..]), "{:?}", warnings(story));
+        assert!(matches!(losses(story)[..], [390..=420, ..]), "{:?}", losses(story));
+    }
+}
+
+/// The lost records after two surveys, between which the leader has refused a read of the offsets 100 to 150.
+fn lost_by_refusal(first: Sighting, second: Sighting) -> u64 {
+    let mut watch = GroupWatch::new(&first, Duration::ZERO);
+    watch.judge(&first, &[], Duration::ZERO);
+    watch.judge(&second, std::slice::from_ref(&(100..150)), Duration::from_secs(PAUSE_S)).lost_records
+}
+
+#[test]
+fn a_refused_read_counts_only_for_a_group_that_could_have_made_it() {
+    let at = |position| Sighting { position, end: 900, high_watermark: 900, ..Sighting::default() };
+    let expired = |position| Sighting { deleted_to: 150, expired_to: 150, ..at(position) };
+    let trimmed = |position| Sighting { deleted_to: 150, ..at(position) };
+    let before_marker = Sighting { end: 100, high_watermark: 150, ..at(100) };
+    for (name, first, second, expected) in [
+        ("has jumped", at(90), expired(900), 50),
+        ("was beyond the read", at(101), expired(101), 0),
+        ("began again at its commit", at(100), trimmed(900), 50),
+        ("has deleted what it has read", at(90), trimmed(90), 0),
+        ("has missed only markers", before_marker, expired(100), 0),
+    ] {
+        assert_eq!(lost_by_refusal(first, second), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_new_leader_names_a_stopped_group_at_its_first_survey() {
+    for (commit_age_s, expected) in [(60, 50), (20, 0)] {
+        let commit_age = Duration::from_secs(commit_age_s);
+        let seen = Sighting { position: 100, commit_age, deleted_to: 150, end: 900, ..Sighting::default() };
+        let risk = GroupWatch::new(&seen, Duration::ZERO).judge(&seen, &[], Duration::ZERO);
+        assert_eq!((risk.lost_records, risk.newly_lost_records), (expected, 0));
     }
 }

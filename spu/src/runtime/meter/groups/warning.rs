@@ -53,10 +53,6 @@ impl Backlog {
         self.bytes_max.map_or(0, |bytes_max| u128::from(self.bytes) * 100 / u128::from(bytes_max.max(1)))
     }
 
-    pub(super) fn is_near_limit(&self) -> bool {
-        self.age_percent().max(self.size_percent()) >= BEGIN_PERCENT
-    }
-
     /// The largest part that the unread records take of a limit which they approach.
     fn threat_percent(&self) -> u128 {
         self.age_percent().max(if self.is_quiet() { 0 } else { self.size_percent() })

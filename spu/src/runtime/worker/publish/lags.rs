@@ -6,16 +6,24 @@ use std::time::Duration;
 
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::settings::group::EXPECTED;
+use plimsoll_proto::v1::GroupObstacle;
 use plimsoll_storage::log::LogView;
 
 use super::ages::OldRecords;
 use super::kept_sizes::{KeptSizes, bytes_of};
 use crate::runtime::meter::commits::Commit;
+use crate::runtime::meter::groups::at_risk::GroupsAtRisk;
 use crate::runtime::meter::groups::{Backlog, GroupWatch, Sighting};
 use crate::runtime::meter::survey::GroupLag;
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::remote::start_of;
-use crate::runtime::worker::logs::replica::Replica;
+use crate::runtime::worker::logs::replica::{Replica, Role};
+
+/// Markers and aborted records may lie between the commit of a group and the transaction at which it waits.
+const GAP_OFFSETS_MAX: u64 = 100;
+
+type ByGroupAndTopic = BTreeMap<(Arc<str>, TopicId), GroupLag>;
 
 /// A group in one partition, from one survey to the next.
 #[derive(Debug)]
@@ -24,7 +32,7 @@ struct Watched {
     surveyed_at: Duration,
 }
 
-/// The groups in the partitions of one volume that this node counts.
+/// The groups in the partitions that one volume leads.
 #[derive(Debug, Default)]
 pub(super) struct Lags {
     watched: BTreeMap<(PartitionId, Arc<str>), Watched>,
@@ -32,26 +40,38 @@ pub(super) struct Lags {
 }
 
 impl Lags {
-    /// Makes a survey. Reads the times of old records for the next one, for up to `reading_max`.
+    /// Makes a survey. Returns all lags, and the groups that health must know. Reads the times of old records for the next
+    /// survey, for up to `reading_max`.
     pub(super) fn survey(
         &mut self,
         logs: &mut LocalLogs,
         now: Duration,
         reading_max: Duration,
-    ) -> BTreeMap<(Arc<str>, TopicId), GroupLag> {
-        let mut groups: BTreeMap<(Arc<str>, TopicId), GroupLag> = BTreeMap::new();
+    ) -> (ByGroupAndTopic, GroupsAtRisk) {
+        let (mut groups, mut unexpected) = (ByGroupAndTopic::new(), ByGroupAndTopic::new());
         let mut sizes = KeptSizes::default();
-        logs.context.shared.meter.commits.each(&logs.context.image(), logs.context.spu(), |commit| {
-            if let Some(lag) = self.measure(logs, commit, &mut sizes, now) {
-                groups.entry((commit.group.clone(), commit.partition.topic_id)).or_default().add(lag);
+        let image = logs.context.image();
+        logs.context.shared.meter.commits.each(&image, logs.context.spu(), |commit| {
+            let Some(lag) = self.measure(logs, commit, &mut sizes, now) else { return };
+            let key = (commit.group.clone(), commit.partition.topic_id);
+            groups.entry(key.clone()).or_default().add(lag);
+            let expected = image.settings.of_group(&commit.group, EXPECTED);
+            if commit.is_watched && expected != Some("loss") {
+                let time = if expected == Some("lag") { Duration::ZERO } else { lag.time };
+                unexpected.entry(key).or_default().add(GroupLag { time, ..lag });
             }
         });
+        for replica in logs.replicas.values_mut() {
+            replica.tracked.refused = Vec::new();
+            replica.tracked.has_followed = matches!(replica.role, Role::Follows(_));
+        }
         self.watched.retain(|_, watched| watched.surveyed_at == now);
         self.old_records.read(logs, logs.now() + reading_max);
-        groups
+        (groups, GroupsAtRisk::among(&unexpected))
     }
 
-    /// The lag of a group in one partition. `None` if this volume does not have the partition.
+    /// The lag of a group in one partition. `None` if this volume does not lead the partition. A new leader leaves out one
+    /// survey, because the last one of the former leader may still count.
     fn measure(
         &mut self,
         logs: &LocalLogs,
@@ -60,13 +80,13 @@ impl Lags {
         now: Duration,
     ) -> Option<GroupLag> {
         let partition = &commit.partition;
-        let replica = logs.replicas.get(partition)?;
+        let counts =
+            |replica: &&Replica| matches!(replica.role, Role::Leads(_)) && !replica.tracked.has_followed;
+        let replica = logs.replicas.get(partition).filter(counts)?;
         let log = logs.volume.log(partition)?;
-        let key = (*partition, commit.group.clone());
-        let offset = commit.offset;
         let start = start_of(logs, partition, &log);
         let end = logs.records_end(partition, log.high_watermark);
-        let next = offset.max(start);
+        let next = commit.offset.max(start);
         let records = end.get().saturating_sub(next.get());
         let deletes = deletes_records(logs, partition, replica);
 
@@ -87,29 +107,39 @@ impl Lags {
             let bytes = u128::from(bytes_of(logs, partition)) * u128::from(records) / all;
             backlog.bytes = saturate::<u64>(bytes);
         }
-        let seen = Sighting {
-            position: offset.get(),
-            deleted_to: if deletes { start.min(end).get() } else { 0 },
-            expired_to: replica.tracked.expired_to.get(),
-            end: end.get(),
-            is_abandoned: commit.is_abandoned,
-            backlog,
-        };
-        let watched = self
-            .watched
-            .entry(key)
-            .or_insert_with(|| Watched { watch: GroupWatch::new(&seen, now), surveyed_at: now });
-        watched.surveyed_at = now;
-        let risk = watched.watch.judge(&seen, now);
-        logs.context.shared.meter.commits.count_lost(&commit.group, risk.newly_lost_records);
-        Some(GroupLag {
+        let lag = GroupLag {
             time: backlog.lag,
             records,
             next_to_go: records > 0 && next == start,
             expires_in: backlog.expires_in(),
-            loses_in: risk.loses_in,
-            lost_records: risk.lost_records,
-        })
+            ..GroupLag::default()
+        };
+        if !commit.is_watched {
+            return Some(lag);
+        }
+        let committed_ms = Some(commit.committed_ms).filter(|ms| *ms > 0);
+        let seen = Sighting {
+            position: commit.offset.get(),
+            commit_age: Duration::from_millis(
+                committed_ms.map_or(0, |ms| logs.context.cluster_ms().saturating_sub(ms)),
+            ),
+            deleted_to: if deletes { start.min(end).get() } else { 0 },
+            expired_to: replica.tracked.expired_to.get(),
+            end: end.get(),
+            high_watermark: log.high_watermark.get(),
+            is_abandoned: commit.obstacle == GroupObstacle::NoMembers,
+            backlog,
+        };
+        let watched = self
+            .watched
+            .entry((*partition, commit.group.clone()))
+            .or_insert_with(|| Watched { watch: GroupWatch::new(&seen, now), surveyed_at: now });
+        watched.surveyed_at = now;
+        let risk = watched.watch.judge(&seen, if deletes { &replica.tracked.refused } else { &[] }, now);
+        logs.context.shared.meter.commits.count_lost(&commit.group, risk.newly_lost_records);
+        let here = watched.watch.is_stopped().then(|| obstacle_at(logs, partition, &log, next));
+        let obstacle = commit.obstacle.max(here.unwrap_or_default());
+        Some(GroupLag { loses_in: risk.loses_in, lost_records: risk.lost_records, obstacle, ..lag })
     }
 
     fn age(
@@ -125,6 +155,19 @@ impl Lags {
             return surveyed;
         }
         surveyed.max(self.old_records.age(logs, &commit.group, commit.partition, next).unwrap_or_default())
+    }
+}
+
+/// The reason why a group has stopped at `next`, as far as the log shows one.
+fn obstacle_at(logs: &LocalLogs, partition: &PartitionId, log: &LogView, next: Offset) -> GroupObstacle {
+    let open =
+        logs.volume.transactions(partition).and_then(|log| log.open().map(|open| open.first_offset).min());
+    if open.and_then(|first| first.get().checked_sub(next.get())).is_some_and(|gap| gap <= GAP_OFFSETS_MAX) {
+        GroupObstacle::Transaction
+    } else if next < log.log_start {
+        GroupObstacle::ObjectStore
+    } else {
+        GroupObstacle::Stopped
     }
 }
 

@@ -15,7 +15,6 @@ use super::ages::timestamp_at;
 use super::forecast::Forecasting;
 use super::lags::Lags;
 use crate::forecast::Outlook;
-use crate::runtime::meter::groups::at_risk::GroupsAtRisk;
 use crate::runtime::meter::history::Extent;
 use crate::runtime::meter::survey::Survey;
 use crate::runtime::worker::accounts::RoomAccounts;
@@ -58,8 +57,7 @@ impl Surveyor {
             let Outlook { forecast, grower, growth } =
                 self.forecasting.look(logs, accounts, since.unwrap_or_default());
             let survey = look(logs, now, since.unwrap_or_default());
-            let groups = self.lags.survey(logs, now, READING_MAX);
-            let at_risk = GroupsAtRisk::among(&groups);
+            let (groups, at_risk) = self.lags.survey(logs, now, READING_MAX);
             self.last = Arc::new(Survey { forecast, grower, growth, groups, at_risk, ..survey });
         }
         self.last.clone()
@@ -74,10 +72,16 @@ impl Surveyor {
         let led = logs.replicas.iter().filter(|(_, replica)| matches!(replica.role, Role::Leads(_)));
         let stores = led.map(|(partition, _)| *partition).filter(|id| logs.volume.is_offset_store(id));
         let stores: BTreeSet<PartitionId> = stores.collect();
-        for partition in self.offsets_led.union(&stores) {
-            let table = logs.volume.offsets(partition).filter(|_| stores.contains(partition));
+        let (commits, image) = (&logs.context.shared.meter.commits, logs.context.image());
+        self.offsets_led.difference(&stores).for_each(|partition| commits.forget(*partition));
+        for partition in &stores {
             let is_crowded = logs.volume.offsets_room(partition).is_some_and(|room| room.is_crowded);
-            logs.context.shared.meter.commits.learn(*partition, table, is_crowded);
+            match logs.volume.offsets(partition) {
+                Some(table) => {
+                    commits.learn(*partition, table, is_crowded, &image, logs.context.cluster_ms())
+                }
+                None => commits.forget(*partition),
+            }
         }
         self.offsets_led = stores;
     }

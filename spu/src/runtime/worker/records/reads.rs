@@ -217,6 +217,9 @@ fn read(logs: &mut LocalLogs, job: &FetchJob, is_admitted: bool, resume: Option<
         },
     };
     if from < readable.log.log_start {
+        if let Some(replica) = logs.replicas.get_mut(&job.partition) {
+            replica.tracked.refuse_read(from, readable.log.log_start);
+        }
         let detail = refusal::trimmed(from, readable.log.log_start, readable.log.log_end);
         return Outcome::Answer(Err(detail));
     }
