@@ -5,11 +5,13 @@ use plimsoll_client::{
 };
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::compaction::{CleaningSettings, awaits_policy, is_cleaned};
 use plimsoll_proto::protection;
 use plimsoll_proto::settings::table::FLUSH_INTERVAL;
 use plimsoll_proto::settings::{Kind, TopicSetting, named_groups};
 use plimsoll_proto::topic::{ConfigError, altered, with_request};
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
 use crate::loss::{self, Loss};
@@ -70,7 +72,10 @@ impl Alteration {
         let Self { request, before, loss, is_mirrored, groups, stop } = self;
         let topic = request.name.clone();
         let after = match dry_run {
-            true => with_request(&before, &request),
+            true => {
+                crate::allowed(client, Operation::Alter, Resource::Topic(&topic)).await?;
+                with_request(&before, &request)
+            }
             false => client.admin().alter_topic(request).await?,
         };
         let changes = differences(&before, &after).into_iter().chain(groups).collect();

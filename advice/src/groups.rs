@@ -8,14 +8,16 @@ use plimsoll_client::{
     AdminError, Client, GroupError, ListOffsetsResponse, MetadataImage, PartitionId, Refusal, TopicId,
 };
 use plimsoll_host::Host;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::queue::{OffsetMetadata as _, QueueState};
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
 use crate::jobs::{self, Jobs};
-use crate::words::counted;
 use crate::lags::Unread;
+use crate::words::counted;
 use crate::{ChangeSummary, PlanError, stops};
 
 /// Number of partitions that are asked at the same time.
@@ -124,12 +126,22 @@ pub async fn delete(
     let partitions = counted(before.len() - after.len(), "partition");
     let mut what = match topic {
         Some(topic) => format!("the offsets of group {name} in {partitions} of topic {topic}"),
-        None => format!("group {name} with offsets of {partitions}"),
+        None => {
+            // The list also counts the offsets in topics that the caller may not see.
+            let listed = client.list_served_groups().await?.into_iter().find(|info| info.group == name);
+            let all = before.len().max(listed.map_or(0, |info| saturate::<usize>(info.offsets)));
+            format!("group {name} with offsets of {}", counted(all, "partition"))
+        }
     };
     what += crate::mirrors::return_of_group(client, &described);
     what += &Box::pin(stops::after_offsets(client, host, name, &before, after)).await;
     match only {
-        _ if dry_run => {}
+        _ if dry_run => {
+            crate::allowed(client, Operation::Delete, Resource::Group(name)).await?;
+            if let Some(topic) = topic {
+                crate::allowed(client, Operation::Consume, Resource::Topic(topic)).await?;
+            }
+        }
         Some(topic_id) => group.delete_offsets(topic_id).await?,
         None => group.delete().await?,
     }

@@ -20,6 +20,7 @@ pub mod limits;
 pub mod loss;
 pub mod mirrors;
 pub mod moves;
+mod permission;
 pub mod place;
 mod plan;
 pub mod reclaim;
@@ -35,5 +36,6 @@ pub mod timeline;
 pub mod trim;
 pub mod volume;
 
+pub use permission::allowed;
 pub use plan::{ChangeSummary, PlanError};
 pub use plimsoll_health::{held as holds, typed, words};

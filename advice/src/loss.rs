@@ -3,18 +3,21 @@
 //! The nodes answer with the code that deletes. Where one does not answer, the count takes the larger loss.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use plimsoll_client::limit_preview::LimitPreview;
 use plimsoll_client::{
-    AdminError, Client, ListOffsetsResponse, PartitionId, PartitionInfo, Refusal, SpuId, TopicConfig,
+    AdminError, Client, ListOffsetsResponse, Offset, PartitionId, PartitionInfo, Refusal, SpuId, TopicConfig,
     TopicId, TopicInfo,
 };
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::protection;
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
 use crate::groups::{self, AT_ONCE};
@@ -43,6 +46,8 @@ pub struct Loss {
     pub of_bytes: u64,
     /// The lost records that each group has not read. Absent if the groups did not answer.
     pub unread_by_group: Option<BTreeMap<String, u64>>,
+    /// The lost records that groups which the caller may not see have not read, in the partitions where they are furthest behind.
+    pub unread_by_hidden_groups: u64,
 }
 
 /// Counts the records that a topic would lose with the settings `after`. Without settings, the topic is deleted.
@@ -77,10 +82,7 @@ pub async fn loss(client: &Client, host: &Host, topic: &str, after: Option<Topic
         loss.of_bytes += ends.bytes;
         deleted.insert(partition.index, ends.log_start..kept_from.min(ends.records_end.unwrap_or(u64::MAX)));
     }
-    loss.unread_by_group = match loss.lost.records {
-        0 => Some(BTreeMap::new()),
-        _ => unread_by_group(client, host, topic_id, &deleted).await,
-    };
+    loss.find_readers(client, host, topic_id, &deleted).await;
     loss
 }
 
@@ -140,17 +142,6 @@ fn ends_in_store(partition: &PartitionInfo) -> Option<ListOffsetsResponse> {
     })
 }
 
-/// Counts the offsets among the `deleted` ones of each partition that each group has not read. `None` if the groups do not answer.
-pub(crate) async fn unread_by_group(
-    client: &Client,
-    host: &Host,
-    topic_id: TopicId,
-    deleted: &BTreeMap<u32, std::ops::Range<u64>>,
-) -> Option<BTreeMap<String, u64>> {
-    let groups = host.clock.timeout(GROUPS_WAIT_MAX, Box::pin(committed(client))).await.ok()?.ok()?;
-    Some(unread(&groups, topic_id, deleted))
-}
-
 /// Refuses the deletion of a protected or internal topic as the controllers would, for dry runs.
 pub fn check_unprotected(topic: &TopicInfo) -> Result<(), AdminError> {
     crate::create::check_unreserved(&topic.name)?;
@@ -158,32 +149,66 @@ pub fn check_unprotected(topic: &TopicInfo) -> Result<(), AdminError> {
     allowed.map_err(|detail| AdminError::Refused(Refusal::new(*detail)))
 }
 
-/// A group that reads the topic has read nothing of a partition without an offset.
-fn unread(
-    groups: &Committed,
-    topic_id: TopicId,
-    deleted: &BTreeMap<u32, std::ops::Range<u64>>,
-) -> BTreeMap<String, u64> {
-    let readers = groups.iter().filter(|(_, offsets)| offsets.keys().any(|it| it.topic_id == topic_id));
-    let counted = readers.map(|(group, offsets)| {
-        let next = |index| offsets.get(&PartitionId { topic_id, index }).map_or(0, |offset| offset.get());
-        (
-            group.clone(),
-            deleted.iter().map(|(index, gone)| gone.end.saturating_sub(next(*index).max(gone.start))).sum(),
-        )
-    });
-    counted.filter(|(_, records)| *records > 0).collect()
+/// The deleted offsets of a partition that a group at `next` has not read.
+fn unread(gone: &Range<u64>, next: u64) -> u64 {
+    gone.end.saturating_sub(next.max(gone.start))
 }
 
 impl Loss {
+    /// Counts the offsets among the `deleted` ones of each partition that each group has not read.
+    pub(crate) async fn find_readers(
+        &mut self,
+        client: &Client,
+        host: &Host,
+        topic_id: TopicId,
+        deleted: &BTreeMap<u32, Range<u64>>,
+    ) {
+        if self.lost.records == 0 {
+            self.unread_by_group = Some(BTreeMap::new());
+            return;
+        }
+        self.unread_by_group = None;
+        let ask = async {
+            let groups = committed(client).await.ok()?;
+            let sees_all = crate::allowed(client, Operation::Admin, Resource::Cluster).await.is_ok();
+            Some((
+                groups,
+                if sees_all { Vec::new() } else { client.admin().read_offsets(topic_id).await.ok()? },
+            ))
+        };
+        let Ok(Some((mut groups, lowest))) = host.clock.timeout(GROUPS_WAIT_MAX, Box::pin(ask)).await else {
+            return;
+        };
+        groups.retain(|_, offsets| offsets.keys().any(|it| it.topic_id == topic_id));
+        // A group that reads the topic has read nothing of a partition without an offset.
+        let next = |offsets: &BTreeMap<PartitionId, Offset>, index: u32| {
+            offsets.get(&PartitionId { topic_id, index }).map_or(0, |offset| offset.get())
+        };
+        let counted = groups.iter().map(|(group, offsets)| {
+            let records: u64 = deleted.iter().map(|(index, gone)| unread(gone, next(offsets, *index))).sum();
+            (group.clone(), records)
+        });
+        self.unread_by_group = Some(counted.filter(|(_, records)| *records > 0).collect());
+        for (index, lowest) in (0..).zip(lowest) {
+            if groups.values().all(|offsets| next(offsets, index) > lowest) {
+                self.unread_by_hidden_groups += deleted.get(&index).map_or(0, |gone| unread(gone, lowest));
+            }
+        }
+    }
+
     /// The groups that lose records, each after a semicolon.
     pub fn groups_in_words(&self) -> String {
         let Some(groups) = &self.unread_by_group else {
             return "; it is not known which groups lose unread records".to_owned();
         };
-        groups
-            .iter()
-            .map(|(group, records)| format!("; group {group} has not read {records} of them"))
+        let named =
+            groups.iter().map(|(group, records)| format!("; group {group} has not read {records} of them"));
+        let hidden = Some(self.unread_by_hidden_groups).filter(|records| *records > 0);
+        named
+            .chain(
+                hidden
+                    .map(|records| format!("; groups that you may not see have not read {records} of them")),
+            )
             .collect()
     }
 }

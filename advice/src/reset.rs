@@ -1,13 +1,14 @@
 //! Sets the offsets at which a group without members continues.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use plimsoll_client::{Client, ListOffsetsResponse, Offset, PartitionId, Reason, TopicId};
 use plimsoll_host::Host;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::queue::{Mark, OffsetMetadata as _};
-use plimsoll_proto::v1::CommittedOffset;
+use plimsoll_proto::v1::{CommittedOffset, Operation};
 use serde::Serialize;
 
 use crate::groups::name_of;
@@ -51,6 +52,15 @@ pub struct PlannedReset {
 }
 
 impl PlannedReset {
+    /// Fails if the caller lacks a permission to make it.
+    pub async fn check(&self, client: &Client) -> Result<(), PlanError> {
+        crate::allowed(client, Operation::Group, Resource::Group(&self.group)).await?;
+        for topic in self.changes.iter().map(|change| &change.topic).collect::<BTreeSet<_>>() {
+            crate::allowed(client, Operation::Consume, Resource::Topic(topic)).await?;
+        }
+        Ok(())
+    }
+
     /// Refuses if the group has committed since the plan, because the plan and its undo would then be wrong.
     pub async fn make(&self, client: &Client) -> Result<(), PlanError> {
         let group = client.group(self.group.clone());

@@ -8,10 +8,12 @@ use futures::{StreamExt as _, stream};
 use plimsoll_client::{Client, PartitionTrim, TrimTo};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
-use crate::loss::{self, GROUPS_WAIT_MAX, Held, Loss};
+use crate::loss::{Held, Loss};
 use crate::place::Place;
 use crate::words::counted;
 use crate::{ChangeSummary, PlanError};
@@ -48,7 +50,7 @@ pub struct Trimmed {
     partitions: Vec<TrimmedPartition>,
     /// The sizes are estimates.
     loss: Loss,
-    /// True if a group has not read some of the records, but `loss` names none. The caller may not see that group.
+    /// True if a group that the caller may not see has not read some of the records.
     has_unnamed_reader: bool,
 }
 
@@ -103,6 +105,11 @@ impl TopicTrim {
 }
 
 impl PlannedTrim {
+    /// Fails if the caller lacks the permission to make it.
+    pub async fn check(&self, client: &Client) -> Result<(), PlanError> {
+        Ok(crate::allowed(client, Operation::Delete, Resource::Topic(&self.trimmed.topic)).await?)
+    }
+
     /// Goes on with the other partitions after an error, because their disks may need the room.
     pub async fn make(&self, client: &Client) -> Result<(), PlanError> {
         let admin = client.admin();
@@ -158,17 +165,8 @@ impl Trimmed {
         };
         let deleted: BTreeMap<u32, Range<u64>> =
             plan.iter().map(|trim| (trim.partition.index, range(trim))).collect();
-        let admin = client.admin().timeout_at_most(GROUPS_WAIT_MAX);
-        let (named, read) = futures::join!(
-            loss::unread_by_group(client, host, topic_id, &deleted),
-            admin.read_offsets(topic_id)
-        );
-        let loses = |(index, read_to): (u32, u64)| {
-            deleted.get(&index).is_some_and(|gone| read_to.max(gone.start) < gone.end)
-        };
-        self.has_unnamed_reader =
-            named.as_ref().is_some_and(BTreeMap::is_empty) && (0..).zip(read.unwrap_or_default()).any(loses);
-        self.loss.unread_by_group = named;
+        self.loss.find_readers(client, host, topic_id, &deleted).await;
+        self.has_unnamed_reader = self.loss.unread_by_hidden_groups > 0;
     }
 
     fn summary(&self, to: TrimTo, time: &str) -> ChangeSummary {
@@ -186,10 +184,8 @@ impl Trimmed {
                 counted(self.partitions.len(), "partition")
             ),
         };
-        let unnamed =
-            if self.has_unnamed_reader { "; a group that you may not see has not read them all" } else { "" };
         let deletes = format!(
-            "{} of its {} (about {} of {}){}{unnamed}",
+            "{} of its {} (about {} of {}){}",
             lost.records,
             counted(of_records, "record"),
             ByteSize(lost.bytes),

@@ -1,14 +1,53 @@
 //! Output of commands that change something: `--dry-run`, and the command that undoes the change.
 
 use clap::{ArgMatches, Command, FromArgMatches};
-use plimsoll_advice::ChangeSummary;
+use plimsoll_advice::{ChangeSummary, allowed};
+use plimsoll_host::Host;
+use plimsoll_proto::access::Resource;
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
 use crate::connect;
-use crate::exit::Outcome;
+use crate::exit::{Code, Failure, Outcome};
 use crate::output::{OutputArgs, print};
 use crate::typed::Typed;
 pub(crate) use crate::typed::quoted;
+
+/// The families of commands that need the permission `admin` for every change in a cluster.
+const FOR_ADMINISTRATORS: &[&str] = &[
+    "controller",
+    "spu",
+    "cluster",
+    "partition",
+    "mirror",
+    "disk",
+    "alert",
+    "maintenance",
+    "user",
+    "acl",
+    "auth",
+    "quota",
+];
+
+/// Refuses the dry run of such a command, if the servers would refuse its change. The commands for topics, groups and
+/// transactions know the names that they must check.
+pub(crate) async fn check_dry_run(matches: &ArgMatches, host: &Host) -> Outcome {
+    let Some((family, mut own)) = matches.subcommand() else { return Ok(()) };
+    if matches!((family, own.subcommand_name()), ("cluster", Some("start" | "stop" | "restore"))) {
+        // These work on the files of this machine.
+        return Ok(());
+    }
+    while let Some((_, inner)) = own.subcommand() {
+        own = inner;
+    }
+    let is_dry_run = matches!(own.try_get_one::<bool>("dry_run"), Ok(Some(true)));
+    if is_dry_run && FOR_ADMINISTRATORS.contains(&family) {
+        let args = connect::ConnectArgs::from_arg_matches(own)
+            .map_err(|error| Failure::new(Code::Usage, error.to_string()))?;
+        allowed(&args.connect(host).await?, Operation::Admin, Resource::Cluster).await?;
+    }
+    Ok(())
+}
 
 /// `--dry-run` and `-o`, on every command that changes something.
 #[derive(Clone, Copy, Debug, clap::Args)]

@@ -195,6 +195,7 @@ fn runtime(command: &Command) -> Result<tokio::runtime::Runtime, Failure> {
 
 async fn run(command: Command, matches: &ArgMatches) -> Outcome {
     let host = Host::real();
+    Box::pin(change::check_dry_run(matches, &host)).await?;
     match watching::asked(matches) {
         None => Box::pin(once(command, &host)).await,
         Some(pause) => {

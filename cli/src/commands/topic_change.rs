@@ -1,13 +1,15 @@
 //! `plimsoll topic alter` and `plimsoll topic add-partitions`.
 
 use clap::Args;
+use plimsoll_advice::allowed;
 use plimsoll_advice::alter::{Alteration, Altered};
 use plimsoll_host::Host;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::table::{
     MIN_RETENTION, ON_PRESSURE, RETENTION, RETENTION_BYTES, RETENTION_TOPIC_BYTES,
 };
-use plimsoll_proto::v1::AlterTopicRequest;
+use plimsoll_proto::v1::{AlterTopicRequest, Operation};
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
@@ -170,6 +172,9 @@ pub(crate) async fn add_partitions(args: AddPartitionsArgs, host: &Host) -> Outc
         .require_own("add partitions")
         .map_err(|detail| Failure::of_reason(Some(detail.reason()), Code::Failed, detail.message))?;
     let before = topic.partitions.len();
+    if args.change.dry_run {
+        allowed(&client, Operation::Alter, Resource::Topic(&args.name)).await?;
+    }
     if !args.change.dry_run {
         admin.add_partitions(args.name.clone(), args.to).await?;
         let image = client.metadata();

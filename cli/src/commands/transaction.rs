@@ -1,11 +1,14 @@
 //! `plimsoll transaction`.
 
 use clap::{Args, Subcommand};
+use plimsoll_advice::allowed;
 use plimsoll_client::{
     Client, PartitionId, SpuId, TopicId, TransactionError, TransactionErrorKind, TransactionInfo,
     TransactionState,
 };
 use plimsoll_host::Host;
+use plimsoll_proto::access::Resource;
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
 use super::moves;
@@ -180,6 +183,9 @@ fn list_table(listed: &Listed) -> String {
 
 async fn abort(client: &Client, id: &str, change: ChangeArgs, host: &Host) -> Outcome {
     let found = describe(client, id, host).await?;
+    if change.dry_run {
+        allowed(client, Operation::Produce, Resource::TransactionalId(id)).await?;
+    }
     if found.state != "open" || !(change.dry_run || client.transactions().abort(id).await?) {
         return Err(Failure::new(Code::Failed, format!("transactional id {id} has no open transaction")));
     }
@@ -211,7 +217,9 @@ async fn abort_hanging(client: &Client, topic: &str, index: u32, change: ChangeA
         );
         return Err(Failure::new(Code::Failed, why));
     }
-    if !change.dry_run {
+    if change.dry_run {
+        allowed(client, Operation::Admin, Resource::Cluster).await?;
+    } else {
         client.node(SpuId(leader)).abort_open_transaction(partition, open.first_offset).await?;
     }
     let what =

@@ -13,7 +13,6 @@ use super::{
     access, alter, copies, duty, elect, events, feature_level, maintenance, members, metrics, move_plan,
     notify, removal, requested_moves, status, topics, volume_drain,
 };
-use crate::cluster::hide_topic;
 
 /// Most events in one response.
 const EVENTS_MAX: u32 = 10_000;
@@ -140,7 +139,7 @@ impl Admin for AdminService {
             Err(_) if request.get_ref().stale => status::stale(&self.shared, &self.shared.raft.view()),
             Err(detail) => return Err(detail.into()),
         };
-        super::hidden::hide_groups(&mut answer, &scope);
+        super::hidden::filter_status(&mut answer, &self.shared.raft.view().state, &scope);
         Ok(Response::new(answer))
     }
 
@@ -176,7 +175,7 @@ impl Admin for AdminService {
         request: Request<v1::MetricsRequest>,
     ) -> Result<Response<v1::MetricsResponse>, Status> {
         let (scope, mut metrics) = (Permit::of(&request)?.scope(), metrics::metrics(&self.shared).await?);
-        metrics.alerts.iter_mut().for_each(|alert| hide_topic(alert, |name| scope.sees(name)));
+        metrics.alerts.iter_mut().for_each(|alert| super::hidden::filter_alert(alert, &scope));
         Ok(Response::new(metrics))
     }
 
@@ -304,7 +303,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::ListAlertsResponse>, Status> {
         let (scope, mut listed) = (Permit::of(&request)?.scope(), notify::list(&self.shared)?);
         for alert in listed.alerts.iter_mut().filter_map(|status| status.alert.as_mut()) {
-            super::hidden::hide_names(alert, &scope);
+            super::hidden::filter_alert(alert, &scope);
         }
         Ok(Response::new(listed))
     }

@@ -308,19 +308,17 @@ pub(crate) fn followers_behind() -> ErrorDetail {
     ErrorDetail::not_written(Reason::Throttled, why).retry_after(SHORT_RETRY)
 }
 
-/// TOPIC_FULL: unread records fill a size limit of the topic `name`.
+/// TOPIC_FULL: unread records fill a size limit of the topic `name`. The message names no group, because only the session
+/// knows whether the producer may see it.
 pub(crate) fn topic_full(name: &str, held: v1::HeldTopic) -> ErrorDetail {
     let part = held.partition.map_or_else(String::new, |index| format!("partition {index} of "));
-    let group = if held.group.is_empty() {
-        "a group".to_owned()
-    } else {
-        format!("group '{}'", held.group.escape_debug())
-    };
-    let message = format!(
-        "{part}topic '{name}' keeps its unread records, and they fill its limit of {} bytes; {}",
-        held.limit_bytes,
-        held.holder().in_words(&group)
+    let mut message = format!(
+        "{part}topic '{name}' keeps its unread records, and they fill its limit of {} bytes",
+        held.limit_bytes
     );
+    if held.group.is_empty() {
+        message += &format!("; {}", held.holder().in_words("a group"));
+    }
     let refusal = ErrorDetail::not_written(Reason::TopicFull, message).retry_after(TOPIC_RETRY);
     ErrorDetail { limit: held.limit_bytes, group: held.group, ..refusal }
 }

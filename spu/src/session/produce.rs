@@ -15,6 +15,7 @@ use futures::stream::{FuturesUnordered, Stream};
 use plimsoll_host::memory::{MemoryPart, SMALL_BYTES, Share};
 use plimsoll_host::net::framed::Messages;
 use plimsoll_host::{Clock, Host, Task, TaskGroup};
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::batch::TopicRules;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::numbers::saturate;
@@ -49,6 +50,7 @@ pub(super) fn open(
 ) -> Answers {
     let (out, read) = mpsc::channel(REQUESTS_MAX);
     let slowed = Slowed::new(bytes_max);
+    let permit = allowed.permit().clone();
     let reader = Reader {
         task_group: task_group.clone(),
         clock: host.clock.clone(),
@@ -61,7 +63,7 @@ pub(super) fn open(
         out,
     };
     let task = host.tasks.spawn("produce reader", task_group.run(reader.run(inbound, stopping)));
-    Answers { node, read, waiting: FuturesUnordered::new(), end: None, closed: false, _reader: task }
+    Answers { node, permit, read, waiting: FuturesUnordered::new(), end: None, closed: false, _reader: task }
 }
 
 enum Read {
@@ -252,6 +254,7 @@ impl Future for Waiting {
 /// The outbound half of a produce stream.
 pub struct Answers {
     node: NodeHandle,
+    permit: plimsoll_host::Permit,
     read: mpsc::Receiver<Read>,
     waiting: FuturesUnordered<Waiting>,
     end: Option<Status>,
@@ -269,6 +272,21 @@ impl Answers {
                 Poll::Pending => return,
             }
         }
+    }
+
+    /// Names the group for which a topic refuses, if the producer may see it.
+    fn with_holder(&self, mut detail: ErrorDetail) -> ErrorDetail {
+        if detail.group.is_empty() {
+            return detail;
+        }
+        let group = if self.permit.scope().allows(v1::Operation::Describe, Resource::Group(&detail.group)) {
+            format!("group '{}'", detail.group.escape_debug())
+        } else {
+            detail.group.clear();
+            "a group that you may not see".to_owned()
+        };
+        detail.message += &format!("; {}", v1::TopicHolder::Group.in_words(&group));
+        detail
     }
 
     fn response(&self, answered: Answered) -> v1::ProduceResponse {
@@ -289,7 +307,7 @@ impl Answers {
             Answer::Error(_) | Answer::Ack(_) => answered.pause,
         };
         let answer = match answered.answer {
-            Answer::Error(detail) => Answer::Error(detail.for_any_producer()),
+            Answer::Error(detail) => Answer::Error(self.with_holder(detail).for_any_producer()),
             ack @ Answer::Ack(_) => ack,
         };
         v1::ProduceResponse {

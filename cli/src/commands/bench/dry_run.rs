@@ -1,10 +1,13 @@
 //! `plimsoll bench produce --dry-run`: checks everything and asks the leaders, but sends no records.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use plimsoll_advice::allowed;
 use plimsoll_client::{Client, GroupError, PartitionId, Record};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
 use super::BenchProduceArgs;
@@ -36,6 +39,7 @@ pub(super) async fn run(args: &BenchProduceArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     args.settings.check(&client, &args.topic).await?;
     let limits = Limits::of(&client.metadata(), &args.topic)?;
+    allowed(&client, Operation::Produce, Resource::Topic(&args.topic)).await?;
     let mut largest = Record::new(vec![0; saturate::<usize>(args.size.0)]);
     if let Some(keys) = args.keys {
         largest = largest.key((keys.min(args.records) - 1).to_string());

@@ -6,11 +6,14 @@ use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 
 use clap::Args;
+use plimsoll_advice::allowed;
 use plimsoll_client::{Client, ConsumedRecord, Producer, TopicConfig};
 use plimsoll_host::config::ByteSize;
 use plimsoll_host::{Clock, Host};
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::batch::{HEADER_BYTES, RecordParts, TopicRules};
 use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
 use super::format::{Head, ReadError, Reader};
@@ -117,7 +120,10 @@ pub(crate) async fn run(args: ImportArgs, host: &Host) -> Outcome {
         total = Some(records.amount().records);
     }
     let imported = match total {
-        Some(total) if args.change.dry_run => total,
+        Some(total) if args.change.dry_run => {
+            allowed(&client, Operation::Produce, Resource::Topic(&args.topic)).await?;
+            total
+        }
         Some(_) => {
             let again = import.input.records().await?;
             import.send(again, total, &client, host).await?

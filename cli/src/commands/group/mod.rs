@@ -190,7 +190,9 @@ async fn reset(args: ResetArgs, host: &Host) -> Outcome {
     let client = connect.connect(host).await?;
     let wanted = Wanted { group, topic, partitions, to };
     let planned = reset::plan(&client, host, &wanted, Duration::MAX).await?;
-    if !change.dry_run {
+    if change.dry_run {
+        planned.check(&client).await?;
+    } else {
         planned.make(&client).await?;
     }
     Change::told(change, planned.told, Reset { offsets: planned.changes }).print(change)

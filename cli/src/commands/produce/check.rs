@@ -1,10 +1,13 @@
 //! `plimsoll produce --dry-run`: reads and checks every line, but sends no records.
 
+use plimsoll_advice::allowed;
 use plimsoll_client::{MetadataImage, ProduceErrorKind, Record};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::batch::{HEADER_BYTES, NewRecord};
 use plimsoll_proto::numbers::saturate;
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 
 use super::input::Input;
@@ -87,6 +90,7 @@ impl Limits {
 pub(super) async fn run(args: &ProduceArgs, host: &Host, input: &mut Input) -> Outcome {
     let client = args.connect.connect(host).await?;
     let limits = Limits::of(&client.metadata(), &args.topic)?;
+    allowed(&client, Operation::Produce, Resource::Topic(&args.topic)).await?;
     let mut checked = Checked { topic: args.topic.clone(), ..Checked::default() };
     let mut first_code = None;
     let mut keyless = Keyless::default();

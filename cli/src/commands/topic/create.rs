@@ -1,16 +1,19 @@
 //! `plimsoll topic create`.
 
 use clap::Args;
+use plimsoll_advice::allowed;
 use plimsoll_advice::create::{Inherited, check_name, planned_replicas};
 use plimsoll_advice::settings;
 use plimsoll_client::{AdminError, Client, FlushPolicy, OnPressure, Reason, TopicConfig};
 use plimsoll_controller::cluster::{ConfigError, with_defaults};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::copies::DEFAULT_MAX;
 use plimsoll_proto::settings::kafka::items;
 use plimsoll_proto::settings::new_config;
 use plimsoll_proto::topic::BATCH_BYTES_DEFAULT;
+use plimsoll_proto::v1::Operation;
 
 use super::settings::{GroupsArg, SettingArgs};
 use super::{Many, One, Topic, after, copies};
@@ -61,6 +64,9 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
         configs.extend(new.iter().map(|name| (name.clone(), inherited)));
     }
     if args.change.dry_run {
+        for name in &new {
+            allowed(&client, Operation::Create, Resource::Topic(name)).await?;
+        }
         let image = client.metadata();
         if let Err(refusal) = plimsoll_proto::remote::allow(image.object_store.as_ref(), &config) {
             return Err(Failure::new(Code::Failed, format!("INVALID_ARGUMENT: {}", refusal.message)));

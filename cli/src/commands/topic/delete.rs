@@ -1,8 +1,11 @@
 //! `plimsoll topic delete`.
 
 use clap::Args;
+use plimsoll_advice::allowed;
 use plimsoll_client::Reason;
 use plimsoll_host::Host;
+use plimsoll_proto::access::Resource;
+use plimsoll_proto::v1::Operation;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -53,6 +56,9 @@ pub(super) async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
             }
             Err(failure) if args.if_exists && failure.code == Code::NotFound as u8 => continue,
             Err(failure) => return Err(failure),
+        }
+        if args.change.dry_run {
+            allowed(&client, Operation::Delete, Resource::Topic(name)).await?;
         }
         let loss = loss::loss(&client, host, name, None).await;
         held = held.and(loss.lost);

@@ -43,7 +43,9 @@ pub(super) async fn trim(args: TrimArgs, host: &Host) -> Outcome {
     let trim = TopicTrim { topic: args.name, partitions: args.partitions, records };
     let planned = Box::pin(trim.plan(&client, host, Duration::MAX)).await;
     let planned = planned.map_err(|error| known::suggest(&client, &trim.topic, error.into()))?;
-    if !args.change.dry_run {
+    if args.change.dry_run {
+        planned.check(&client).await?;
+    } else {
         planned.make(&client).await?;
     }
     Change::told(args.change, planned.told, planned.trimmed).print(args.change)

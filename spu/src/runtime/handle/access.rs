@@ -70,6 +70,10 @@ impl AllowedTopics {
         &self.permit.caller
     }
 
+    pub(crate) fn permit(&self) -> &Permit {
+        &self.permit
+    }
+
     /// The address of the caller.
     pub(crate) fn address(&self) -> Option<std::net::SocketAddr> {
         self.permit.address()

@@ -162,6 +162,8 @@ impl Lags {
 fn obstacle_at(logs: &LocalLogs, partition: &PartitionId, log: &LogView, next: Offset) -> GroupObstacle {
     let open =
         logs.volume.transactions(partition).and_then(|log| log.open().map(|open| open.first_offset).min());
+    // A transaction still blocks the log when a limit has deleted its first records.
+    let open = open.map(|first| first.max(start_of(logs, partition, log)));
     if open.and_then(|first| first.get().checked_sub(next.get())).is_some_and(|gap| gap <= GAP_OFFSETS_MAX) {
         GroupObstacle::Transaction
     } else if next < log.log_start {
