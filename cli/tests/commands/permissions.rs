@@ -1,5 +1,6 @@
 //! Permissions come to a cluster whose clients are running.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use plimsoll_host::Host;
 use plimsoll_host::process::Server;
 
-use crate::process::browser::Browser;
+use crate::process::browser::{Browser, eventually};
 use crate::process::{Folder, Running, WAIT_MAX, block_on, command, free_addresses, plimsoll, terminate};
 
 /// A user with a certificate, and one with a password.
@@ -133,6 +134,126 @@ fn a_user_who_watches_the_cluster_learns_no_hidden_name() {
     {
         let shown = run("Jane_Doe", line, visible);
         assert!(!shown.contains("secret") && !shown.contains("deleted topic"), "{line}: {shown}");
+    }
+    terminate(&mut server);
+}
+
+/// Follows all links of the console, and returns each page with its address.
+fn all_pages(browser: &Browser) -> Vec<(String, String)> {
+    let mut open = vec!["/".to_owned(), "/events".to_owned(), "/transactions".to_owned()];
+    let (mut seen, mut pages) = (BTreeSet::new(), Vec::new());
+    while let Some(path) = open.pop() {
+        // One page of each kind for each name is enough.
+        if !seen.insert(path.split('&').next().map(str::to_owned)) {
+            continue;
+        }
+        let body = browser.get(&path).body;
+        let links = body.split("href=\"/").skip(1).filter_map(|rest| rest.split(['"', '#']).next());
+        open.extend(
+            links
+                .filter(|link| !link.starts_with("console."))
+                .map(|link| format!("/{}", link.replace("&amp;", "&"))),
+        );
+        pages.push((path, body));
+    }
+    pages
+}
+
+#[test]
+fn no_command_and_no_page_names_the_group_or_the_writer_of_a_hidden_fault() {
+    let (cluster, mut server) = secured_with("hidden-faults", &["--console-listen=127.0.0.1:0"]);
+    let run = |login, line: &str| cluster.run(login, &line.split(' ').collect::<Vec<_>>());
+    let must = |line: &str| cluster.until("admin", &line.split(' ').collect::<Vec<_>>(), "");
+    let (two, password) =
+        (cluster.folder.file("two", "one\ntwo\n"), cluster.folder.file("password", "open-sesame\n"));
+    must(&format!("certs client secret-writer --dir {}", cluster.folder.path("")));
+    must(&format!("produce orders --file {two}"));
+    for line in [
+        "group reset secret-readers --topic orders --to earliest",
+        "group reset billing --topic secrets --to earliest",
+        "group reset billing --topic orders --to latest",
+        "acl add --user admin --allow admin",
+        &format!("user create ann --password-file {password}"),
+        "acl add --user * --topic orders --allow describe",
+        "acl add --user * --group billing --allow describe",
+        "acl add --user * --allow describe",
+        "acl add --user * --topic orders --allow delete",
+    ] {
+        must(line);
+    }
+    let (_, said) = run("Jane_Doe", "topic trim orders --all --dry-run");
+    assert!(said.contains("groups that you may not see have not read 2 of them"), "{said}");
+    assert!(run("Jane_Doe", "topic delete orders --dry-run").1.contains("you may not see have not read 2"));
+    must("acl remove --user * --topic orders --allow delete");
+    for line in [
+        "topic trim orders --all",
+        "topic delete orders",
+        "topic alter orders --retention 1h",
+        "topic add-partitions orders --to 2",
+        "topic create another",
+        "group reset billing --topic orders --to earliest",
+        "group delete billing",
+        &format!("produce orders --file {two}"),
+        "spu drain 1",
+        "disk reclaim --spu 1",
+        "partition pause-moves",
+    ] {
+        let (code, said) = run("Jane_Doe", &format!("{line} --dry-run"));
+        assert!(code == Some(8) && said.contains("lacks the permission"), "{line}: {code:?} {said}");
+    }
+
+    must("topic trim orders --all");
+    must("acl add --user secret-writer --topic secrets --allow produce");
+    let flood = cluster.folder.file("flood", &format!("{}\n", "x".repeat(100_000)).repeat(100));
+    let produce = format!("produce secrets --file {flood} --compression none --on-full fail");
+    assert!((0..20).any(|_| run("secret-writer", &produce).0 == Some(20)), "the disk never refuses");
+    let until_health_has = |login, words: [&str; 2]| {
+        eventually(|| match run(login, "cluster health -o json").1 {
+            said if words.iter().all(|word| said.contains(word)) => Ok(()),
+            said => Err(said),
+        })
+    };
+    until_health_has("admin", ["secret-writer", "secret-readers"]);
+    until_health_has("Jane_Doe", ["TOPIC_FILLS_DISK", "UNREAD_RECORDS_DELETED"]);
+    for line in [
+        "cluster health",
+        "cluster status",
+        "cluster metrics",
+        "alert list",
+        "disk",
+        "disk plan",
+        "doctor",
+        "events",
+        "topic list",
+        "topic describe orders",
+        "partition list",
+        "partition moves",
+        "group list",
+        "group describe billing",
+        "transaction list",
+    ] {
+        let (code, said) = run("Jane_Doe", &format!("{line} -o json"));
+        assert!(code != Some(2) && !said.contains("secret"), "{line}: {said}");
+    }
+
+    let mut browser = Browser::of(&server);
+    let form = format!("{}&user=ann&next=/&password=open-sesame", browser.get("/login").token());
+    let welcome = browser.post("/login", &form).head;
+    browser.cookie = welcome
+        .split("set-cookie: ")
+        .nth(1)
+        .and_then(|rest| rest.split(';').next())
+        .expect("a cookie")
+        .to_owned();
+    browser.until("/", "TOPIC_FILLS_DISK");
+    let pages = all_pages(&browser);
+    assert!(
+        ["/volume", "/group?", "/topic?"]
+            .iter()
+            .all(|kind| pages.iter().any(|(path, _)| path.starts_with(kind)))
+    );
+    for (path, body) in pages {
+        assert!(!body.contains("secret"), "{path}: {body}");
     }
     terminate(&mut server);
 }

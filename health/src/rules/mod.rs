@@ -1,6 +1,7 @@
 //! The conditions of the codes. Each rule reads the reports of the servers, and adds what it finds.
 
 mod audit;
+mod blocked;
 mod compaction;
 mod controllers;
 mod copies;

@@ -3,9 +3,8 @@
 use plimsoll_proto::v1::VolumeFacts;
 
 use super::Picture;
-use crate::Code;
 use crate::finding::{Member, Occurrences};
-use crate::words;
+use crate::{Code, Subject, words};
 
 /// The longest time-out that Apache Kafka allows by default.
 const OLD_MS: u64 = 15 * 60_000;
@@ -24,11 +23,10 @@ pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Occur
             open.first_offset
         );
         let code = if open.age_ms < OLD_MS { Code::TransactionOpen } else { Code::TransactionOld };
-        found.add(
-            code,
-            Member { name, detail, since_ms: picture.now_ms.checked_sub(open.age_ms) },
-            Vec::new(),
-        );
+        let member = Member { name, detail, since_ms: picture.now_ms.checked_sub(open.age_ms) };
+        let groups =
+            super::blocked::waiting(facts, &open.topic_id).map(|group| Subject::Group(group.to_owned()));
+        found.add(code, member, Vec::new()).places.extend(groups);
     }
 }
 

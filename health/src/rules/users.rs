@@ -34,7 +34,8 @@ pub(super) fn groups(picture: &Picture<'_>, found: &mut Occurrences) {
         for (code, detail) in problems(sum, &topic) {
             let member = Member { name: name.to_owned(), detail, since_ms: None };
             let names = if is_hidden { Vec::new() } else { vec![("GROUP", sum.group.clone())] };
-            found.add_at(Subject::Group(sum.group.clone()), code, member, names);
+            let added = found.add_at(Subject::Group(sum.group.clone()), code, member, names);
+            super::blocked::explain(picture, sum, &topic, added);
         }
     }
     if left_out > 0 {
@@ -52,6 +53,7 @@ fn add(sum: &mut GroupAtRisk, part: &GroupAtRisk) {
     sum.lag_ms = sum.lag_ms.max(part.lag_ms);
     sum.unread_records = sum.unread_records.saturating_add(part.unread_records);
     sum.lost_records = sum.lost_records.saturating_add(part.lost_records);
+    sum.obstacle = sum.obstacle.max(part.obstacle);
     sum.loses_in_ms = sum.loses_in_ms.into_iter().chain(part.loses_in_ms).min();
 }
 

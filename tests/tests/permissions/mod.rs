@@ -2,6 +2,7 @@
 
 mod calls;
 mod cluster;
+mod markers;
 mod raw;
 mod tokens;
 
@@ -62,12 +63,24 @@ impl Caller {
         Self { name, host, controller, spu }
     }
 
-    async fn ask(&self, path: &'static str, request: Vec<u8>) -> Option<Reason> {
+    fn channel_for(&self, path: &str) -> &Channel {
         let service = path.split('/').next().unwrap_or_default();
         let of_spu = ["Spu", "Peer", "Volumes", "Group", "Transaction", "Queue", "MirrorLog"]
             .iter()
             .any(|name| service.ends_with(&format!(".{name}")));
-        ask(&self.host, if of_spu { &self.spu } else { &self.controller }, path, request).await
+        if of_spu { &self.spu } else { &self.controller }
+    }
+
+    async fn ask(&self, path: &'static str, request: Vec<u8>) -> Option<Reason> {
+        ask(&self.host, self.channel_for(path), path, request).await
+    }
+
+    /// The bytes of the first answer, or of the refusal.
+    async fn answer(&self, path: &'static str, request: Vec<u8>) -> Vec<u8> {
+        match raw::first_answer(&self.host, self.channel_for(path), path, request).await {
+            Ok(answer) => answer.unwrap_or_default().to_vec(),
+            Err(status) => [status.message().as_bytes(), status.details()].concat(),
+        }
     }
 }
 

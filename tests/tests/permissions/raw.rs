@@ -51,13 +51,13 @@ impl Decoder for Raw {
     }
 }
 
-/// Makes a call, and returns the reason if it is refused. A call with one request is a stream with one message.
-pub(crate) async fn ask(
+/// Makes a call. `None` if no answer comes. A call with one request is a stream with one message.
+pub(crate) async fn first_answer(
     host: &Host,
     channel: &Channel,
     path: &'static str,
     request: Vec<u8>,
-) -> Option<Reason> {
+) -> Result<Option<Bytes>, Status> {
     let mut client = tonic::client::Grpc::new(channel.clone());
     let uri = PathAndQuery::try_from(format!("/{path}")).expect("a path");
     let asked = async {
@@ -65,10 +65,19 @@ pub(crate) async fn ask(
         let request = Request::new(tokio_stream::once(Bytes::from(request)));
         client.streaming(request, uri, Raw).await?.into_inner().message().await
     };
-    match host.clock.timeout(SILENCE_MAX, asked).await {
-        Ok(Ok(Some(answer))) => refusal_in(path, answer),
-        Ok(Ok(None)) | Err(_) => None,
-        Ok(Err(status)) => {
+    host.clock.timeout(SILENCE_MAX, asked).await.unwrap_or(Ok(None))
+}
+
+/// Makes a call, and returns the reason if it is refused.
+pub(crate) async fn ask(
+    host: &Host,
+    channel: &Channel,
+    path: &'static str,
+    request: Vec<u8>,
+) -> Option<Reason> {
+    match first_answer(host, channel, path, request).await {
+        Ok(answer) => refusal_in(path, answer?),
+        Err(status) => {
             let reason = ErrorDetail::from_status(&status).map(|detail| detail.reason());
             let reached = !matches!(status.code(), Code::Unimplemented | Code::Unavailable);
             assert!(reason.is_some() || reached, "{path}: {status:?}");

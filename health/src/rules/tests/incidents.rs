@@ -273,6 +273,28 @@ fn the_volumes_of_a_group_are_one_member_and_its_lag_stands_beneath_its_loss() {
 }
 
 #[test]
+fn whatever_blocks_a_group_is_its_cause() {
+    use plimsoll_proto::v1::{GroupObstacle, OpenTransaction};
+    for (obstacle, expected, cause) in [
+        (GroupObstacle::NoMembers, &[&["TRANSACTION_OLD"][..], &["GROUP_LAG"]][..], "It has no members."),
+        (GroupObstacle::Rebalances, &[&["TRANSACTION_OLD"], &["GROUP_LAG"]], "It rebalances"),
+        (GroupObstacle::ObjectStore, &[&["TRANSACTION_OLD"], &["GROUP_LAG"]], "It has stopped committing."),
+        (GroupObstacle::Transaction, &[&["TRANSACTION_OLD", "GROUP_LAG"]], "producer 7 in orders/0"),
+    ] {
+        let mut world = well();
+        let behind = group(&mut world);
+        behind.lag_ms = 900_001;
+        behind.set_obstacle(obstacle);
+        let topic_id = behind.topic_id.clone();
+        let open = OpenTransaction { topic_id, producer_id: 7, age_ms: 900_001, ..Default::default() };
+        world.facts().open_transactions = vec![open];
+        assert_eq!(shown(&world), expected, "{obstacle:?}");
+        let lag = world.findings().into_iter().find(|finding| finding.code == "GROUP_LAG").expect("shown");
+        assert!(lag.summary.contains(cause), "{}", lag.summary);
+    }
+}
+
+#[test]
 fn neither_silence_nor_a_worse_fault_ends_a_finding() {
     let volume = Subject::Volume(1, "/data".to_owned());
     let is_over = |world: &World| {

@@ -1,6 +1,7 @@
 //! Asks for health during the whole run, and lets the [`Witness`] compare it with the faults, the disks and the clients.
 
 mod causes;
+mod groups;
 pub(super) mod trials;
 mod troubles;
 

@@ -1,16 +1,15 @@
 //! Three things that happen in a cluster without any fault. The seed picks one. Health must tell of the first, and stay quiet
 //! during the others.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use plimsoll_client::{Offset, Producer, Record, SpuId, TopicConfig};
-use plimsoll_history::{Trouble, Victim};
+use plimsoll_client::{Producer, Record, SpuId, TopicConfig};
+use plimsoll_history::Victim;
 use plimsoll_host::Random;
 use plimsoll_storage::volume::read_identity;
 
-use super::{ask, await_named, note_troubles, served, settle, troubles};
+use super::{ask, note_troubles, served, settle, troubles};
 use crate::simulation::copies::{NEW_SPU, retry};
 use crate::simulation::faults::Node;
 use crate::simulation::features::Feature;
@@ -19,8 +18,7 @@ use crate::simulation::relocations;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x7769_746e_6573_732e;
-const TOPIC: &str = "witnessed";
-const GROUP: &str = "forgotten";
+pub(super) const TOPIC: &str = "witnessed";
 const RECORD_BYTES: usize = 30 << 10;
 const MIB: u64 = 1 << 20;
 /// The steady load: this many records in each second.
@@ -39,7 +37,7 @@ pub(in crate::simulation) async fn judge(observer: &Observer) -> Result<(), Prob
     }
     let seed = observer.told.borrow().seed;
     match Random::seeded(seed ^ APART).below(3) {
-        0 => Box::pin(lose_unread_records(observer)).await?,
+        0 => Box::pin(super::groups::judge(observer)).await?,
         1 => Box::pin(move_replica(observer)).await?,
         _ => Box::pin(stay_at_size_limit(observer)).await?,
     }
@@ -49,7 +47,7 @@ pub(in crate::simulation) async fn judge(observer: &Observer) -> Result<(), Prob
 }
 
 /// Creates the topic with its only replica on this node.
-async fn create(observer: &Observer, node: u8, retention_bytes: u64) -> Result<Producer, Problem> {
+pub(super) async fn create(observer: &Observer, node: u8, retention_bytes: u64) -> Result<Producer, Problem> {
     let config = TopicConfig {
         partitions: 1,
         replicas: 1,
@@ -88,44 +86,12 @@ pub(in crate::simulation) async fn place(
     }
 }
 
-async fn write(producer: &Producer, records: u64) -> Result<(), Problem> {
+pub(super) async fn write(producer: &Producer, records: u64) -> Result<(), Problem> {
     let mut deliveries = Vec::new();
     for _ in 0..records {
         deliveries.push(producer.send(Record::new("x".repeat(RECORD_BYTES))).await?);
     }
     Ok(try_join_all(deliveries).await.map(drop)?)
-}
-
-/// A consumer has died, and the size limit deletes what it has not read. Its owner then gives the group up, as advised.
-async fn lose_unread_records(observer: &Observer) -> Result<(), Problem> {
-    observer.line("the witness watches a group that loses records");
-    let producer = create(observer, 1, MIB / 2).await?;
-    // After a move, the new node watches the group anew, and names it up to 40 s later.
-    let moves = observer.client.admin().moves();
-    moves.pause(true).await?;
-    let (partition, _) = observer.partition_of(TOPIC, 0)?;
-    let group = observer.client.group(GROUP);
-    retry(observer, "commit an offset", async || {
-        Ok(group.reset(BTreeMap::from([(partition, Offset::ZERO)])).await?)
-    })
-    .await?;
-    observer.told.borrow_mut().witness.lasting.insert(Trouble::Unread);
-    write(&producer, 50).await?;
-    retry(observer, "see the limit delete records", async || {
-        match observer.client.node(SpuId(1)).offsets(partition).await?.log_start {
-            0 => Err("the log has its first record".into()),
-            _ => Ok(()),
-        }
-    })
-    .await?;
-    await_named(observer, async || vec![Victim::Group(GROUP.to_owned())]).await?;
-    group.delete().await?;
-    observer.told.borrow_mut().witness.lasting.remove(&Trouble::Unread);
-    // The finding must end although the topic stays.
-    while observer.told.borrow().witness.witness.is_named(&Victim::Group(GROUP.to_owned())) {
-        observer.host.clock.sleep(Duration::from_secs(1)).await;
-    }
-    Ok(moves.pause(false).await.map(drop)?)
 }
 
 /// A move fills a new replica while the old one is in sync.
