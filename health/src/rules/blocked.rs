@@ -9,7 +9,7 @@ use crate::{Subject, words};
 /// Gives a finding about a group its cause, if a server knows one.
 pub(super) fn explain(picture: &Picture<'_>, group: &GroupAtRisk, topic: &str, found: &mut Occurrence) {
     let remotes = || picture.volumes().filter_map(|(_, facts)| facts.remote.as_ref());
-    let (cause, _way_out) = match group.obstacle() {
+    let (cause, way_out) = match group.obstacle() {
         GroupObstacle::Unspecified => return,
         GroupObstacle::NoMembers => {
             ("It has no members.".to_owned(), "Start its consumers, or delete the group if nobody needs it.")
@@ -34,6 +34,7 @@ pub(super) fn explain(picture: &Picture<'_>, group: &GroupAtRisk, topic: &str, f
         }
     };
     found.member.detail += &format!(" {cause}");
+    found.way_out = Some(way_out.to_owned());
 }
 
 fn transaction(picture: &Picture<'_>, group: &GroupAtRisk, topic: &str) -> String {
