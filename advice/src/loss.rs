@@ -25,7 +25,7 @@ use crate::reclaim::{Committed, committed};
 use crate::words::counted;
 
 /// A full disk may block the groups, and must not delay the deletion that frees it for longer.
-pub(crate) const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
+const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Number of records, and their size in one copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -149,6 +149,38 @@ pub fn check_unprotected(topic: &TopicInfo) -> Result<(), AdminError> {
     allowed.map_err(|detail| AdminError::Refused(Refusal::new(*detail)))
 }
 
+/// The groups that have committed in a topic.
+pub(crate) struct Readers {
+    pub(crate) groups: Committed,
+    /// The lowest offset of each partition in which a group that the caller may not see is furthest behind.
+    pub(crate) hidden: BTreeMap<PartitionId, Offset>,
+}
+
+impl Readers {
+    /// `None` if the coordinators do not answer.
+    pub(crate) async fn ask(client: &Client, host: &Host, topic_id: TopicId) -> Option<Self> {
+        let ask = async {
+            let mut groups = committed(client).await.ok()?;
+            groups.retain(|_, offsets| offsets.keys().any(|it| it.topic_id == topic_id));
+            let mut hidden = BTreeMap::new();
+            if crate::allowed(client, Operation::Admin, Resource::Cluster).await.is_err() {
+                for (index, lowest) in (0..).zip(client.admin().read_offsets(topic_id).await.ok()?) {
+                    if groups.values().all(|offsets| next(offsets, topic_id, index) > lowest) {
+                        hidden.insert(PartitionId { topic_id, index }, Offset::new(lowest).ok()?);
+                    }
+                }
+            }
+            Some(Self { groups, hidden })
+        };
+        host.clock.timeout(GROUPS_WAIT_MAX, Box::pin(ask)).await.ok()?
+    }
+}
+
+/// A group that reads a topic has read nothing of a partition without an offset.
+fn next(offsets: &BTreeMap<PartitionId, Offset>, topic_id: TopicId, index: u32) -> u64 {
+    offsets.get(&PartitionId { topic_id, index }).map_or(0, |offset| offset.get())
+}
+
 /// The deleted offsets of a partition that a group at `next` has not read.
 fn unread(gone: &Range<u64>, next: u64) -> u64 {
     gone.end.saturating_sub(next.max(gone.start))
@@ -168,32 +200,14 @@ impl Loss {
             return;
         }
         self.unread_by_group = None;
-        let ask = async {
-            let groups = committed(client).await.ok()?;
-            let sees_all = crate::allowed(client, Operation::Admin, Resource::Cluster).await.is_ok();
-            Some((
-                groups,
-                if sees_all { Vec::new() } else { client.admin().read_offsets(topic_id).await.ok()? },
-            ))
-        };
-        let Ok(Some((mut groups, lowest))) = host.clock.timeout(GROUPS_WAIT_MAX, Box::pin(ask)).await else {
-            return;
-        };
-        groups.retain(|_, offsets| offsets.keys().any(|it| it.topic_id == topic_id));
-        // A group that reads the topic has read nothing of a partition without an offset.
-        let next = |offsets: &BTreeMap<PartitionId, Offset>, index: u32| {
-            offsets.get(&PartitionId { topic_id, index }).map_or(0, |offset| offset.get())
-        };
-        let counted = groups.iter().map(|(group, offsets)| {
-            let records: u64 = deleted.iter().map(|(index, gone)| unread(gone, next(offsets, *index))).sum();
-            (group.clone(), records)
+        let Some(Readers { groups, hidden }) = Readers::ask(client, host, topic_id).await else { return };
+        let counted = groups.into_iter().map(|(group, offsets)| {
+            let of_partition = |(index, gone): (&u32, _)| unread(gone, next(&offsets, topic_id, *index));
+            (group, deleted.iter().map(of_partition).sum::<u64>())
         });
         self.unread_by_group = Some(counted.filter(|(_, records)| *records > 0).collect());
-        for (index, lowest) in (0..).zip(lowest) {
-            if groups.values().all(|offsets| next(offsets, index) > lowest) {
-                self.unread_by_hidden_groups += deleted.get(&index).map_or(0, |gone| unread(gone, lowest));
-            }
-        }
+        let of_hidden = hidden.iter().filter_map(|(id, at)| Some(unread(deleted.get(&id.index)?, at.get())));
+        self.unread_by_hidden_groups = of_hidden.sum();
     }
 
     /// The groups that lose records, each after a semicolon.

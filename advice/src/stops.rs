@@ -10,8 +10,8 @@ use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::kafka::items;
 
 use crate::groups::{AT_ONCE, ends};
-use crate::loss::GROUPS_WAIT_MAX;
-use crate::reclaim::{Committed, committed};
+use crate::loss::Readers;
+use crate::reclaim::Committed;
 
 /// Sizes are estimates, so the warning begins one part in this many below a limit.
 const MARGIN_PARTS: u64 = 16;
@@ -52,9 +52,10 @@ pub(crate) async fn warning(
     };
     let name = &topic.name;
     let unknown = format!("\n  topic {name} may then refuse its producers: some nodes do not answer");
-    let Ok(Ok(mut groups)) = host.clock.timeout(GROUPS_WAIT_MAX, Box::pin(committed(client))).await else {
+    let Some(Readers { mut groups, hidden }) = Readers::ask(client, host, topic_id).await else {
         return unknown;
     };
+    groups.insert(String::new(), hidden);
     groups.extend(changed.map(|(group, offsets)| (group.to_owned(), offsets.clone())));
     let groups = &groups;
     let unread = |index| async move {
@@ -71,6 +72,10 @@ pub(crate) async fn warning(
     let full =
         [(most, config.retention_bytes), (all, config.retention_topic_bytes)].into_iter().find(is_full);
     match (full, group) {
+        (Some((_, limit)), Some("")) => format!(
+            "\n  topic {name} may then refuse its producers: groups that you may not see have not read the records that fill its limit of {}",
+            ByteSize(limit)
+        ),
         (Some((_, limit)), Some(group)) => format!(
             "\n  topic {name} then refuses its producers: the records that group {group} has not read fill its limit of {}",
             ByteSize(limit)

@@ -77,7 +77,7 @@ pub use reassignment::may_call_off;
 pub use records::{CorruptState, StateRecords};
 pub use registration::NOT_DECLARED;
 pub use remote::{changes_remote, object_store};
-pub use runaways::{RunawayNote, hide_topic, runaway_noted_by};
+pub use runaways::{RunawayNote, runaway_noted_by};
 pub use shortened::is_shortened_anew;
 pub use state::{ClusterState, LeaderlessCounts};
 pub use steering::moves_are_paused;

@@ -11,9 +11,6 @@ use plimsoll_proto::v1;
 use super::apply::{Applying, expect};
 use super::{ClusterState, Effect, Mismatch};
 
-/// Begins the subject of an alert about a topic.
-const SUBJECT: &str = "topic ";
-
 /// The entry that has raised the alert for a topic.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RunawayNote {
@@ -32,13 +29,6 @@ pub struct RunawayNote {
 pub fn runaway_noted_by(state: &ClusterState, topic_id: &[u8]) -> Option<SpuId> {
     let has_note = |notes: &[RunawayNote]| notes.iter().any(|note| note.topic_id == topic_id);
     state.spus().iter().find(|(_, spu)| has_note(&spu.runaways)).map(|(id, _)| *id)
-}
-
-/// Takes the name out of an alert about a topic, unless the caller `sees` that topic.
-pub fn hide_topic(alert: &mut v1::Alert, sees: impl Fn(&str) -> bool) {
-    if alert.subject.strip_prefix(SUBJECT).is_some_and(|name| !sees(name)) {
-        "a topic".clone_into(&mut alert.subject);
-    }
 }
 
 pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::NoteRunaway) -> Result<Effect, Mismatch> {
@@ -79,7 +69,7 @@ pub(super) fn alerts(state: &ClusterState, spu: SpuId) -> impl Iterator<Item = v
         Some(v1::Alert {
             id: format!("{RUNAWAY_CODE}/{topic_id}/{}", note.since_index),
             code: RUNAWAY_CODE.to_owned(),
-            subject: format!("{SUBJECT}{}", state.topic(topic_id)?.name),
+            subject: format!("topic {}", state.topic(topic_id)?.name),
             spu_id: spu.0,
             index: note.since_index,
             since_ms: note.since_ms,

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use plimsoll_host::metrics::{Family, Sheet, Source, counter, gauge};
+use plimsoll_proto::access::{Access, Caller};
 use plimsoll_proto::v1::MetricsResponse;
 use plimsoll_proto::v1::MirrorSummary;
 
-use crate::cluster::{ClusterState, hide_topic};
+use crate::cluster::ClusterState;
+use crate::session::hidden::filter_alert;
 
 const EVENTS: Family = counter("plimsoll_events", &["kind"], "Events of applied entries, by kind.");
 const NO_OPS: Family = counter(
@@ -126,7 +128,8 @@ impl Source for ClusterMetrics {
         });
         let mut alerts = answer.alerts.clone();
         if sheet.hides_names() {
-            alerts.iter_mut().for_each(|alert| hide_topic(alert, |_| false));
+            let nobody = Access::default().scope(&Caller::Nobody);
+            alerts.iter_mut().for_each(|alert| filter_alert(alert, &nobody));
             let mut seen = BTreeSet::new();
             alerts.retain(|alert| seen.insert((alert.code.clone(), alert.subject.clone())));
         }

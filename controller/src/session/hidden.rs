@@ -47,7 +47,7 @@ pub(super) fn filter_status(status: &mut v1::ClusterStatusResponse, state: &Clus
 }
 
 /// The reason of a finding may name any topic or group, so only administrators get it.
-pub(super) fn filter_alert(alert: &mut v1::Alert, scope: &Scope) {
+pub(crate) fn filter_alert(alert: &mut v1::Alert, scope: &Scope) {
     let stand_in = match Subject::parse(&alert.subject) {
         Some(Subject::Topic(topic)) if !scope.sees(&topic) => Some("a topic"),
         Some(Subject::Group(group)) if !sees_group(scope, &group) => Some("a group"),

@@ -31,7 +31,7 @@ mod first_nodes;
 mod former;
 mod handover;
 mod heartbeat;
-mod hidden;
+pub(crate) mod hidden;
 mod holdings;
 mod judging;
 mod kafka_settings;
