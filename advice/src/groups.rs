@@ -35,6 +35,8 @@ pub struct Described {
     pub letters_waiting: usize,
     /// Absent for a group of consumers, and in lists of groups.
     pub jobs: Option<Jobs>,
+    /// True if it has rebalanced at least four times in the last two minutes.
+    pub keeps_rebalancing: bool,
     pub members: Vec<Member>,
     pub offsets: Vec<Read>,
     pub lag: u64,
@@ -252,6 +254,7 @@ async fn describe_in(
         // Only the leaders know the limit of deliveries.
         letters_waiting: queues.values().map(|state| state.letters_waiting(u8::MAX)).sum(),
         jobs: None,
+        keeps_rebalancing: described.keeps_rebalancing,
         members,
         lag: offsets.iter().filter_map(|read| read.lag).sum(),
         partitions_unknown: offsets.iter().filter(|read| read.end.is_none()).count(),

@@ -391,7 +391,7 @@ codes! {
         effect "None yet. The finding says when the first unread records will be deleted."
         remedy "Start its consumers, or add some, or raise the limits of the topic. If nobody needs the group, delete it (`plimsoll group delete`)."
         next "Start or add consumers, or raise the limits of the topic. To see the group:" "plimsoll group describe GROUP"
-        follows [ObjectStoreFailed, TransactionOld, DeadLettersWait, UnreadRecordsDeleted]
+        follows [PartitionBelowMinInSync, ObjectStoreFailed, TransactionOld, DeadLettersWait, UnreadRecordsDeleted]
         alert ticket(60, Per::Group, Source::AllNodes);
     GroupLag "GROUP_LAG" Note
         says "{Group|Groups} {} {is|are} behind." "The consumers work with old data."
@@ -399,7 +399,7 @@ codes! {
         effect "Its application works with old data. Records that expire before the group reads them are lost for it."
         remedy "Check that its consumers run and keep up. Add consumers, or partitions."
         next "Start or add consumers. To see the group:" "plimsoll group describe GROUP"
-        follows [ObjectStoreFailed, TransactionOld, DeadLettersWait, UnreadRecordsDeleted, UnreadRecordsAtRisk, TopicFull, TopicNearLimit]
+        follows [PartitionBelowMinInSync, ObjectStoreFailed, TransactionOld, DeadLettersWait, UnreadRecordsDeleted, UnreadRecordsAtRisk, TopicFull, TopicNearLimit]
         alert ticket(600, Per::Group, Source::AllNodes);
     DeadLettersWait "DEAD_LETTERS_WAIT" Degraded
         says "{Group|Groups} {} can't write dead letters." "The queue stops when many wait."

@@ -1,13 +1,41 @@
 //! The reason why a consumer group does not read on, with its way out.
 
+use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
+use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{GroupAtRisk, GroupObstacle, VolumeFacts};
 
 use super::Picture;
-use crate::finding::Occurrence;
-use crate::{Subject, words};
+use crate::finding::{Occurrence, Occurrences};
+use crate::{Code, Subject, words};
+
+/// The partition that stores the offsets of a group, and the places of its fault, while it refuses commits.
+pub(super) fn refusing_store(
+    picture: &Picture<'_>,
+    group: &str,
+    found: &Occurrences,
+) -> Option<(String, Vec<Subject>)> {
+    let stores = picture.topics.iter().find(|topic| topic.name == OFFSETS_TOPIC && !group.is_empty())?;
+    let name =
+        format!("{OFFSETS_TOPIC}/{}", coordinator_partition(group, saturate::<u32>(stores.partitions.len())));
+    let fault =
+        found.all().iter().find(|it| it.code == Code::PartitionBelowMinInSync && it.member.name == name)?;
+    Some((name, fault.places.clone()))
+}
 
 /// Gives a finding about a group its cause, if a server knows one.
-pub(super) fn explain(picture: &Picture<'_>, group: &GroupAtRisk, topic: &str, found: &mut Occurrence) {
+pub(super) fn explain(
+    picture: &Picture<'_>,
+    group: &GroupAtRisk,
+    topic: &str,
+    refusing: Option<&(String, Vec<Subject>)>,
+    found: &mut Occurrence,
+) {
+    if let Some((store, places)) = refusing.filter(|_| group.obstacle() != GroupObstacle::NoMembers) {
+        found.member.detail += &format!(" It can't commit, because {store} has too few replicas in sync.");
+        found.way_out = Some(format!("Bring back the replicas of {store}."));
+        found.places.clone_from(places);
+        return;
+    }
     let remotes = || picture.volumes().filter_map(|(_, facts)| facts.remote.as_ref());
     let (cause, way_out) = match group.obstacle() {
         GroupObstacle::Unspecified => return,

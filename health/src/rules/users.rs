@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use plimsoll_proto::v1::GroupAtRisk;
 
-use super::{Picture, hidden};
+use super::{Picture, blocked, hidden};
 use crate::finding::{Member, Occurrences};
 use crate::{Code, Subject, words};
 
@@ -31,11 +31,12 @@ pub(super) fn groups(picture: &Picture<'_>, found: &mut Occurrences) {
         let Some(topic) = hidden::topic(picture, &sum.topic_id) else { continue };
         let is_hidden = sum.group.is_empty();
         let name = if is_hidden { HIDDEN_GROUP } else { &sum.group };
+        let refusing = blocked::refusing_store(picture, &sum.group, found);
         for (code, detail) in problems(sum, &topic) {
             let member = Member { name: name.to_owned(), detail, since_ms: None };
             let names = if is_hidden { Vec::new() } else { vec![("GROUP", sum.group.clone())] };
             let added = found.add_at(Subject::Group(sum.group.clone()), code, member, names);
-            super::blocked::explain(picture, sum, &topic, added);
+            blocked::explain(picture, sum, &topic, refusing.as_ref(), added);
         }
     }
     if left_out > 0 {

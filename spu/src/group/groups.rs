@@ -417,7 +417,7 @@ impl Groups {
     /// # Errors
     /// UNKNOWN_GROUP or another [`ErrorDetail`].
     pub async fn describe(&self, group: String) -> Result<v1::DescribeGroupResponse, ErrorDetail> {
-        let (_, kept) = self.kept(&group).await?;
+        let (led, kept) = self.kept(&group).await?;
         let (reply, answer) = oneshot::channel();
         let (_, described) = self.ask(Job::Describe { group: group.clone(), reply }, answer).await??;
         let kept = kept.unwrap_or_default();
@@ -428,6 +428,11 @@ impl Groups {
         let (group_epoch, members) = described.unwrap_or_default();
         Ok(v1::DescribeGroupResponse {
             is_queue: ShareGroup::new(self, &group).exists().await?,
+            keeps_rebalancing: self.node.offsets().commits().keeps_rebalancing(
+                led.partition,
+                &group,
+                self.node.noted_ms(),
+            ),
             group,
             group_epoch,
             members,

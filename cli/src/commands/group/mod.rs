@@ -268,11 +268,14 @@ fn describe_table(group: &Described) -> String {
         (group.deleted_unread, "records were deleted before the group read them"),
         (group.partitions_unknown as u64, "partitions do not answer: the lag leaves them out"),
     ];
-    let notes: String = notes
+    let mut notes: String = notes
         .iter()
         .filter(|(count, _)| *count > 0)
         .map(|(count, what)| format!("{count} {what}\n"))
         .collect();
+    if group.keeps_rebalancing {
+        notes += "it has rebalanced at least four times in two minutes; a consumer may restart, or poll too seldom\n";
+    }
     let members: Vec<Vec<String>> = group
         .members
         .iter()

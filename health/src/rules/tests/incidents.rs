@@ -295,6 +295,21 @@ fn whatever_blocks_a_group_is_its_cause() {
 }
 
 #[test]
+fn a_group_that_cannot_commit_stands_beneath_the_fault_of_its_offsets() {
+    let mut world = well();
+    group(&mut world).lag_ms = 900_001;
+    let mut stores = world.topics[0].clone();
+    stores.name = plimsoll_proto::group::OFFSETS_TOPIC.to_owned();
+    stores.topic_id = vec![8; 16].into();
+    stores.config.as_mut().expect("made with one").min_in_sync = 2;
+    stores.partitions[0].in_sync = vec![1];
+    world.topics.push(stores);
+    assert_eq!(shown(&world), [["PARTITION_BELOW_MIN_IN_SYNC", "GROUP_LAG"]]);
+    let lag = world.findings().into_iter().find(|finding| finding.code == "GROUP_LAG").expect("shown");
+    assert!(lag.cause.contains("can't commit, because __offsets/0"), "{}", lag.cause);
+}
+
+#[test]
 fn neither_silence_nor_a_worse_fault_ends_a_finding() {
     let volume = Subject::Volume(1, "/data".to_owned());
     let is_over = |world: &World| {

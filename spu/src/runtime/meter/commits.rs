@@ -81,6 +81,10 @@ fn obstacle(is_abandoned: bool, is_rebalancing: bool) -> GroupObstacle {
     }
 }
 
+fn has_consumers(group: &GroupOffsets) -> bool {
+    group.group.is_some_and(|note| note.has_members) && !group.is_queue()
+}
+
 /// The partition of the offsets topic that a group belongs to.
 fn store_of<'a>(image: &'a MetadataImage, group: &str) -> Option<&'a v1::PartitionInfo> {
     let stores = &image.topic_by_name(OFFSETS_TOPIC)?.partitions;
@@ -127,11 +131,15 @@ impl Commits {
         image: &MetadataImage,
         now_ms: u64,
     ) {
+        let is_new = !self.kept.lock().ignore_poison().contains_key(&of);
         let found = self.with_dormant(of, |dormant| {
             dormant.is_store_crowded = is_crowded;
             let mut members = self.members.lock().ignore_poison();
             let members = members.entry(of).or_default();
             members.retain(|group, _| table.groups().contains_key(group));
+            for (name, _) in table.groups().iter().filter(|(_, group)| is_new && has_consumers(group)) {
+                members.entry(name.clone()).or_default().taken_over_ms = Some(now_ms);
+            }
             let mut found = committed(table, dormant, members, image, now_ms);
             let topics = topics_of_groups(&found, of.index, table, members, image);
             let room = OFFSETS_MAX - found.len();
@@ -159,6 +167,12 @@ impl Commits {
     ) {
         let mut members = self.members.lock().ignore_poison();
         members.entry(of).or_default().entry(group.to_owned()).or_default().see(topics, epoch, now_ms);
+    }
+
+    /// True if a group in the store `of` rebalances again and again.
+    pub(crate) fn keeps_rebalancing(&self, of: PartitionId, group: &str, now_ms: u64) -> bool {
+        let members = self.members.lock().ignore_poison();
+        members.get(&of).and_then(|groups| groups.get(group)).is_some_and(|it| it.keep_rebalancing(now_ms))
     }
 
     fn with_dormant<T>(&self, of: PartitionId, work: impl FnOnce(&mut Dormant) -> T) -> T {
@@ -273,7 +287,7 @@ fn committed(
         awake.map(move |(partition, value)| {
             let is_dropped =
                 members.zip(image.topics.get(&partition.topic_id)).is_some_and(|(members, topic)| {
-                    members.have_dropped(&topic.name, value.committed_ms) && !topic.waits_for(&name)
+                    members.have_dropped(&topic.name, value.committed_ms, now_ms) && !topic.waits_for(&name)
                 });
             Commit {
                 group: name.clone(),
@@ -299,7 +313,7 @@ fn topics_of_groups(
     let mut found: BTreeSet<_> =
         committed.iter().map(|it| (it.group.clone(), it.partition.topic_id)).collect();
     for (group, members) in members {
-        if table.groups().get(group).and_then(|stored| stored.group).is_some_and(|note| note.has_members) {
+        if table.groups().get(group).is_some_and(|stored| has_consumers(stored)) {
             let topics = members.topics.iter().filter_map(|name| image.topic_by_name(name));
             let ids = topics.filter_map(|topic| TopicId::from_slice(&topic.topic_id).ok());
             found.extend(ids.map(|id| (group.as_str().into(), id)));
