@@ -6,7 +6,7 @@ use plimsoll_tests::{LocalCluster, Scratch, eventually};
 
 use crate::losses::{commit, committed, says, shell, until_health};
 use crate::recovery::{backed_up, is_complete, local};
-use crate::rig::{PATIENCE, Rig, config, layout};
+use crate::rig::{PATIENCE, Rig, config, layout, record};
 use crate::store::Store;
 
 const TAKE_OVER: &str = "cluster recover --take-over --fence-running-cluster";
@@ -69,8 +69,12 @@ pub(crate) async fn a_take_over_waits_for_each_disk_that_is_not_called_lost(stor
     let mut old = backed_up(&store, local(2)).await?;
     old.produce(0..100).await?;
     is_complete(&old).await?;
-    old.cluster.controller(1).kill();
-    old.produce(100..200).await?;
+    // A producer that has its id goes on without controllers, while the back-up stands still.
+    let producer = old.client.producer("t").build().await?;
+    for number in 100..200 {
+        producer.send(record(number)).await?.await?;
+        old.cluster.controller(1).kill();
+    }
 
     let empty = adopting(&mut old, 2, &[], &store.flags()).await?;
     says(&empty, TAKE_OVER, 1, "add --lost-nodes 1,2").await?;
