@@ -15,7 +15,7 @@ use plimsoll_host::ChannelOptions;
 use plimsoll_proto::backup::EPOCHS_SKIPPED;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::OFFSETS_TOPIC;
-use plimsoll_proto::ids::{SpuId, TopicId};
+use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, peer_client::PeerClient};
 
@@ -33,6 +33,23 @@ pub(super) fn has_former_logs(state: &ClusterState, reports: &[v1::ReplicaReport
     state.feature_level().has(Feature::Adoption)
         && state.topics().is_empty()
         && reports.iter().any(is_foreign)
+}
+
+/// Refuses a new node with logs of partitions that a recovery has placed without it. The node would delete them. It may have
+/// joined this cluster in time, and then have taken long to open its logs.
+pub(super) fn refuse_late(state: &ClusterState, node: &v1::RegisterRequest) -> Result<(), ErrorDetail> {
+    let was_recovered = |report: &v1::ReplicaReport| {
+        let id =
+            PartitionId { topic_id: TopicId::from_slice(&report.topic_id).ok()?, index: report.partition };
+        (state.partition(id)?.remote.as_ref()?.recovered_epoch > 0).then_some(id)
+    };
+    let is_new = state.spu(SpuId(node.spu_id)).is_none();
+    match node.replicas.iter().filter(|_| is_new).find_map(was_recovered) {
+        None => Ok(()),
+        Some(id) => Err(answer::invalid(format!(
+            "the recovery has placed {id} without this node; save its records with `plimsoll log export`, and empty its directories"
+        ))),
+    }
 }
 
 #[derive(Debug)]
@@ -153,12 +170,15 @@ impl FormerLogs {
     fn ranked(&self, entry: &v1::CreateTopicEntry, index: u32) -> Vec<(Rank, &FormerLog)> {
         let of_topic = TopicId::from_slice(&entry.topic_id).ok().and_then(|id| self.0.get(&id));
         let Some(logs) = of_topic.and_then(|partitions| partitions.get(&index)) else { return Vec::new() };
-        let latest_epoch = logs.iter().map(|log| log.report.last_epoch).max().unwrap_or(0);
-        let rank = |report: &v1::ReplicaReport| {
-            // A log whose records are all deleted tells no epoch. Its end must still win over an older log.
-            let last_epoch = if report.last_epoch == 0 { latest_epoch } else { report.last_epoch };
-            let last_epoch = if report.log_end == 0 { 0 } else { last_epoch };
-            Rank { last_epoch, log_end: report.log_end }
+        let with_records = || logs.iter().map(|log| &log.report).filter(|report| report.last_epoch > 0);
+        let rank = |own: &v1::ReplicaReport| {
+            // A leader commits older records, too, even if it writes none. Logs that end in one epoch continue each other, so
+            // they share the epochs that they know. If a log has deleted all its records, only its end counts.
+            let is_emptied = own.last_epoch == 0 && own.log_end > 0;
+            let alike = with_records().filter(|other| is_emptied || other.last_epoch == own.last_epoch);
+            let (known_epoch, last_epoch) =
+                alike.map(|other| (other.known_epoch, other.last_epoch)).max().unwrap_or_default();
+            Rank { known_epoch, last_epoch, log_end: own.log_end }
         };
         let mut ranked: Vec<_> = logs.iter().map(|log| (rank(&log.report), log)).collect();
         let turn = saturate::<usize>(index) + usize::from(entry.topic_id[0]);
@@ -174,6 +194,7 @@ impl FormerLogs {
 /// The order of the fields is the order of the rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    known_epoch: u32,
     last_epoch: u32,
     log_end: u64,
 }

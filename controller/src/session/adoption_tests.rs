@@ -1,4 +1,4 @@
-use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
+use plimsoll_proto::ids::LeaderEpoch;
 use plimsoll_proto::v1::entry::Change;
 
 use super::*;
@@ -65,6 +65,38 @@ fn the_latest_epoch_wins_and_then_the_longest_log() {
         assert_eq!((partition.leader_epoch, partition.lossy_epoch), (LeaderEpoch(epoch), LeaderEpoch(epoch)));
         assert_eq!(partition.replicas.len(), 3);
     }
+}
+
+#[test]
+fn an_epoch_without_records_counts_for_all_logs_that_continue_each_other() {
+    let winners = |logs: [(Log, u32); 3]| {
+        let (cluster, mut former, mut entry) = (adopting(), FormerLogs::default(), planned());
+        for (found, known_epoch) in logs {
+            let mut found = log(found);
+            found.report.known_epoch = known_epoch;
+            former.add(&cluster.state, found).unwrap();
+        }
+        former.keep_in_place(&mut entry).unwrap();
+        entry.best_logs.remove(0).spu_ids
+    };
+    // Node 2 wrote in epoch 2, and died. Node 3 then led, and committed records of epoch 1.
+    assert_eq!(winners([((1, 1, 90), 1), ((2, 2, 95), 2), ((3, 1, 100), 3)]), [3]);
+    assert_eq!(winners([((1, 1, 110), 1), ((2, 2, 95), 2), ((3, 1, 100), 3)]), [1]);
+    // Node 3 has lost its records of epoch 3 with its page cache.
+    assert_eq!(winners([((1, 1, 110), 1), ((2, 3, 105), 3), ((3, 1, 100), 3)]), [2]);
+}
+
+#[test]
+fn a_node_that_comes_after_its_partition_is_placed_is_refused() {
+    let (mut cluster, mut entry) = (adopting(), planned());
+    let node = |spu_id, replicas| v1::RegisterRequest { spu_id, replicas, ..Default::default() };
+    let logs = || vec![log((4, 2, 10)).report];
+    assert!(refuse_late(&cluster.state, &node(4, logs())).is_ok());
+    FormerLogs::default().keep_in_place(&mut entry).unwrap();
+    cluster.done(Change::CreateTopic(entry));
+    assert!(refuse_late(&cluster.state, &node(4, logs())).is_err());
+    assert!(refuse_late(&cluster.state, &node(4, Vec::new())).is_ok());
+    assert!(refuse_late(&cluster.state, &node(3, logs())).is_ok());
 }
 
 #[test]

@@ -41,6 +41,7 @@ impl ControlService {
         let view = self.shared.leading()?;
         let missing = missing::taken_out(&mut request);
         self.refuse_rival(&view.state, &request)?;
+        super::adoption::refuse_late(&view.state, &request)?;
         if request.volumes.is_empty() {
             return Err(missing::waits(&self.shared, SpuId(request.spu_id), missing).await);
         }

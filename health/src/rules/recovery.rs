@@ -12,7 +12,8 @@ use crate::{Code, Subject, words};
 pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     let store = picture.status.object_store.clone().unwrap_or_default();
     let reports = || picture.volumes().filter_map(|(_, facts)| facts.remote.as_ref());
-    let way_out = if store.awaits_recovery && store.recovering_from.is_empty() {
+    let way_out = if (store.awaits_recovery || picture.status.is_adopting) && store.recovering_from.is_empty()
+    {
         Some("To see what a recovery would do: plimsoll cluster recover --dry-run")
     } else {
         let is_short = picture.volumes().any(|(_, facts)| facts.refill.is_some() && lacks_room(facts));

@@ -1,11 +1,12 @@
 //! A cluster of three nodes loses its controller while producers write. A new controller takes over what is left.
 //!
-//! The seed picks what else is lost: nothing, one disk, two disks, or the bucket. It also picks whether there is a store and a
+//! The seed picks what else is lost: nothing, a page cache, one to three disks, or the bucket. It also picks whether there is a store and a
 //! back-up, which node is behind, and whether a node is killed during the recovery. Every acknowledged record that a disk or the
 //! store still has must come back at its offset, and a group must get each such job of a topic that deletes as it is read.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use plimsoll_host::{Host, Random};
 use plimsoll_proto::ids::{ClusterId, ControllerId, PartitionId, TopicId};
 use plimsoll_spu::{Spu, SpuSettings};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
+use plimsoll_storage::inspect::{Seen, find_logs, with_newest_segments};
 
 use super::copies::retry;
 use super::object_store::ObjectStore;
@@ -163,7 +165,10 @@ impl Adoption<'_> {
         let mut old = Box::pin(Servers::start(host, OLD_PORT, disks, store, None)).await?;
         let client = old.client.clone();
         let topics = Box::pin(self.fill(&old)).await?;
-        let also = self.pick(&[Nothing, Nothing, Power, Disks(1), Disks(2), Bucket]);
+        let also = match old.store {
+            Some(_) => self.pick(&[Nothing, Power, Disks(1), Disks(2), Disks(3), Bucket]),
+            None => self.pick(&[Nothing, Power, Disks(1), Disks(2)]),
+        };
         let writers = join_all(topics.iter().chain(&[LATE]).map(|topic| self.write(&client, topic)));
         tokio::select! {
             biased;
@@ -173,10 +178,8 @@ impl Adoption<'_> {
         }
         let mut by_chance = NODES;
         by_chance.rotate_left(self.pick(&[0, 1, 2]));
-        // The survivor of two lost disks must run, so that it can tell what it has.
-        by_chance.sort_by_key(|id| also == Disks(2) && old.nodes.contains_key(id));
         let lost = &by_chance[..if let Disks(count) = also { count } else { 0 }];
-        let survived = self.survivors(&old, also, lost);
+        let uploaded_to = uploaded_to(&old);
         let former = Some(client.cluster_id());
         let jobs = client.topic_id(JOBS).ok_or("no jobs")?;
         let Servers { mut disks, mut store, nodes, .. } = old;
@@ -187,6 +190,7 @@ impl Adoption<'_> {
         if also == Power {
             disks[&by_chance[0]].power_loss(PowerLoss::Tears { seed: self.random.next_u64() });
         }
+        let survived = self.survivors(also, &disks, &uploaded_to)?;
         let has_catalog = store.is_some() && also != Bucket;
         if also == Bucket {
             store = store.map(|_| ObjectStore::new(self.random.next_u64()));
@@ -224,7 +228,7 @@ impl Adoption<'_> {
             let begin = async || Ok(admin.configure_object_store(None, Some(INTERVAL), false).await?);
             retry(self.observer, "begin a third back-up", begin).await?;
         }
-        let has_catalog = || store.bucket().names().any(|name| name.contains("catalog/"));
+        let has_catalog = || store.bucket().has_text("catalog/", REMOTE);
         self.observer.wait_for("the store has a catalog", WAIT_MAX, has_catalog).await?;
         Ok(vec![PLAIN, JOBS, REMOTE])
     }
@@ -290,33 +294,28 @@ impl Adoption<'_> {
         Ok(())
     }
 
-    /// The acknowledged records that a disk or the store has. Each is on two disks.
-    fn survivors(&self, old: &Servers, also: AlsoLost, lost: &[u8]) -> BTreeMap<Place, Bytes> {
-        let images = Vec::from_iter(old.nodes.values().map(|spu| spu.node().metadata()));
-        let uploaded_to = |partition: &PartitionId| {
-            images
-                .iter()
-                .filter_map(|image| Some(image.partition(partition)?.remote.as_ref()?.end))
-                .max()
-                .unwrap_or(0)
-        };
-        let left = old.nodes.iter().filter(|(id, _)| !lost.contains(id));
-        let reports = Vec::from_iter(left.flat_map(|(_, spu)| spu.node().control().replica_reports()));
-        let on_disks_to = |partition: &PartitionId| {
-            let logs = reports.iter().filter(|log| {
-                (log.topic_id.clone(), log.partition) == (partition.topic_id.to_bytes(), partition.index)
-            });
-            logs.map(|log| log.high_watermark).max().unwrap_or(0)
-        };
-        let remote = old.client.topic_id(REMOTE);
+    /// The acknowledged records that are left anywhere. Reads the files of the disks, and trusts no node about them.
+    fn survivors(
+        &self,
+        also: AlsoLost,
+        disks: &BTreeMap<u8, MemoryDisk>,
+        uploaded_to: &BTreeMap<PartitionId, u64>,
+    ) -> Result<BTreeMap<Place, Bytes>, Problem> {
+        let files = Files::of(disks)?;
         let mut survived = self.acknowledged.borrow().clone();
-        survived.retain(|(partition, offset), _| match also {
-            AlsoLost::Nothing | AlsoLost::Power | AlsoLost::Disks(0 | 1) => true,
-            AlsoLost::Disks(_) => *offset < on_disks_to(partition).max(uploaded_to(partition)),
-            // The disks may have evicted the others.
-            AlsoLost::Bucket => Some(partition.topic_id) != remote || *offset >= uploaded_to(partition),
+        survived.retain(|place @ (partition, offset), value| {
+            let is_uploaded = uploaded_to.get(partition).is_some_and(|end| offset < end);
+            match also {
+                // Each record was on two disks.
+                AlsoLost::Nothing | AlsoLost::Power | AlsoLost::Disks(0 | 1) => true,
+                AlsoLost::Disks(_) => is_uploaded || files.records.contains(&(*place, value.clone())),
+                // The log that wins decides where a partition begins.
+                AlsoLost::Bucket => {
+                    !is_uploaded || files.starts.get(partition).is_none_or(|start| offset >= start)
+                }
+            }
         });
-        survived
+        Ok(survived)
     }
 
     async fn recover(
@@ -414,4 +413,50 @@ async fn records(client: &Client, topic_id: TopicId, topic: &str) -> Result<BTre
         records.insert(place, record.value.unwrap_or_default());
     }
     Ok(records)
+}
+
+/// The end of the records that the store has of each partition. Leaves out the topic that the catalog may lack.
+fn uploaded_to(old: &Servers) -> BTreeMap<PartitionId, u64> {
+    let mut ends = BTreeMap::new();
+    for image in old.nodes.values().map(|spu| spu.node().metadata()) {
+        for (id, topic) in image.topics.iter().filter(|(_, topic)| topic.name != LATE) {
+            for info in &topic.partitions {
+                let end = ends.entry(PartitionId { topic_id: *id, index: info.index }).or_default();
+                *end = info.remote.as_ref().map_or(0, |log| log.end).max(*end);
+            }
+        }
+    }
+    ends
+}
+
+/// The content of some disks.
+#[derive(Default)]
+struct Files {
+    records: BTreeSet<(Place, Bytes)>,
+    /// The highest start among the logs of each partition.
+    starts: BTreeMap<PartitionId, u64>,
+}
+
+impl Files {
+    fn of(disks: &BTreeMap<u8, MemoryDisk>) -> Result<Self, Problem> {
+        let mut files = Self::default();
+        for disk in disks.values() {
+            let disk = with_newest_segments(Arc::new(disk.clone()))?;
+            for log in find_logs(disk.as_ref())? {
+                let Some(partition) = log.partition.filter(|_| !log.is_store) else { continue };
+                let start = files.starts.entry(partition).or_default();
+                *start = log.verify(disk.as_ref())?.log_start.get().max(*start);
+                log.walk(disk.as_ref(), |seen| {
+                    if let Seen::Batch(batch) = seen {
+                        let records = batch.records().into_iter().flatten().flatten();
+                        let found =
+                            records.map(|it| ((partition, it.offset.get()), it.value.unwrap_or_default()));
+                        files.records.extend(found);
+                    }
+                    ControlFlow::Continue(())
+                })?;
+            }
+        }
+        Ok(files)
+    }
 }

@@ -54,6 +54,13 @@ impl Bucket {
         self.objects.clear();
     }
 
+    /// True if an object with this part in its name contains the text.
+    pub(super) fn has_text(&self, part: &str, text: &str) -> bool {
+        self.objects
+            .iter()
+            .any(|(name, bytes)| name.contains(part) && String::from_utf8_lossy(bytes).contains(text))
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.objects.keys()
     }

@@ -49,6 +49,7 @@ pub(crate) async fn new_controllers_take_over_the_disks_and_the_objects_without_
     let new = adopting(&mut old, 2, &[1, 2], &store.flags()).await?;
     until_health(&new, "RECOVERING").await?;
     says(&new, "topic create t --timeout 2s", 124, "until its recovery").await?;
+    says(&new, "cluster recover --disks-only", 1, "use --take-over --from").await?;
     says(&new, TAKE_OVER, 0, "logs on the old disks: 1").await?;
     let new = Rig::of(new, None).await?;
     new.has(0..400).await?;

@@ -66,6 +66,11 @@ pub(crate) fn run(args: &ExportArgs, host: &Host) -> Outcome {
         copy.reach(kept.to);
     }
     copy.output.finish()?;
+    if let Some(first) = log.base_offsets.first().filter(|first| first.get() > 0 && next.is_none()) {
+        say(format!(
+            "these files begin at offset {first}; earlier records are deleted, or only in the object store"
+        ));
+    }
     if copy.left_out > 0 {
         say(format!(
             "left out {} of transactions whose end is not in these files; --undecided keeps them",

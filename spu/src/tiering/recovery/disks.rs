@@ -8,8 +8,9 @@ use plimsoll_proto::ids::{SpuId, TopicId, TopicName};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, change_backup_request::Step};
+use plimsoll_tier::StoreError;
 
-use super::steps::send;
+use super::steps::{Steps, send};
 use super::topics::as_remote;
 use super::{Outcome, invalid};
 use crate::tiering::reports::Reports;
@@ -106,6 +107,25 @@ impl OldDisks {
         answer.unlisted_topics = self.0.iter().filter(is_unlisted).map(line).collect();
     }
 
+    /// Refuses to take the disks alone if the store knows their topics. It may have records that the disks have evicted.
+    async fn refuse_beside_catalog(&self, steps: &Steps) -> Result<(), ErrorDetail> {
+        let backups = &steps.tier.backups;
+        for folder in steps.read(|| backups.folders()).await? {
+            let topics = || async {
+                match backups.catalog(folder).await {
+                    Err(StoreError::Damaged(_)) => Ok(Vec::new()),
+                    read => read.map(|catalog| catalog.topics),
+                }
+            };
+            if steps.read(topics).await?.iter().any(|topic| !self.partitions(topic).is_empty()) {
+                return Err(invalid(format!(
+                    "the object store has the catalog of these topics, and perhaps more records; use --take-over --from {folder}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Gives a topic its name from `ID=NAME`. An earlier order may have created it.
     fn rename(&mut self, image: &MetadataImage, given: &str) -> Result<(), String> {
         let (id, name) = given.split_once('=').ok_or("expected ID=NAME")?;
@@ -126,7 +146,11 @@ impl OldDisks {
 }
 
 /// The whole recovery of a cluster whose catalog is lost, or that never had one. Safe to repeat.
-pub(super) async fn recover(reports: &Reports, request: &v1::RecoverRequest) -> Outcome {
+pub(super) async fn recover(
+    reports: &Reports,
+    store: Option<&Steps>,
+    request: &v1::RecoverRequest,
+) -> Outcome {
     let mut disks = OldDisks::ask(reports).await?;
     let image = reports.image();
     if image.object_store.as_ref().is_some_and(|store| !store.recovering_from.is_empty()) {
@@ -136,6 +160,9 @@ pub(super) async fn recover(reports: &Reports, request: &v1::RecoverRequest) -> 
         return Err(invalid(
             "no storage node has logs of another cluster; start the old nodes with former_cluster".to_owned(),
         ));
+    }
+    if let Some(steps) = store {
+        disks.refuse_beside_catalog(steps).await?;
     }
     for given in &request.names {
         disks.rename(&image, given).map_err(|why| invalid(format!("--name {given}: {why}")))?;

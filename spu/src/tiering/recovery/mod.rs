@@ -75,9 +75,9 @@ async fn carry_out(
     request: v1::RecoverRequest,
     silent_since: watch::Sender<Option<SignsOfLife>>,
 ) -> Outcome {
-    match tier {
-        _ if request.disks_only => disks::recover(&reports, &request).await,
-        Some(tier) => Order { steps: Steps { reports, tier }, request, silent_since }.run().await,
+    match tier.map(|tier| Steps { reports: reports.clone(), tier }) {
+        store if request.disks_only => disks::recover(&reports, store.as_ref(), &request).await,
+        Some(steps) => Order { steps, request, silent_since }.run().await,
         None => Err(invalid(format!("the node has no setting object_store; {}", disks::WITHOUT_CATALOG))),
     }
 }
