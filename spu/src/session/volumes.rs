@@ -210,7 +210,7 @@ impl v1::volumes_server::Volumes for VolumesService {
         let (permit, request) = (Permit::of(&request)?, request.into_inner());
         let answer = self.node.remote().recover(request.clone()).await?;
         if answer.is_done && !request.dry_run && !answer.was_recovered {
-            let kind = if request.take_over { "take-over" } else { "rehearsal" };
+            let kind = if request.take_over || request.disks_only { "take-over" } else { "rehearsal" };
             self.node.actions().note(&permit.actor(), Action::RecoveryOrdered.event(kind));
         }
         Ok(Response::new(answer))

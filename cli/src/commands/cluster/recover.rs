@@ -224,7 +224,7 @@ fn in_words(found: &RecoverResponse, takes_over: bool, has_downloaded: bool) -> 
         return format!("{topics} from the old disks, with the offsets of their groups");
     }
     let purpose = if takes_over { "in the place of the old cluster" } else { "as a rehearsal" };
-    if found.lacks_backup {
+    if found.lacks_backup || (found.partitions_on_disks > 0 && found.other_partitions == 0) {
         return format!("{topics}, {users} and the groups on the old disks {purpose}");
     }
     let mut what = format!("{topics}, {} and {users} {purpose}", counted(*groups, "group"));
