@@ -49,7 +49,7 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 
 type Place = (PartitionId, u64);
 
-/// What is lost besides the controller.
+/// The loss besides that of the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AlsoLost {
     Nothing,
