@@ -248,7 +248,7 @@ pub(crate) async fn a_copy_keeps_deleted_records_until_it_has_the_commits(store:
     drop(old);
 
     let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
-    says(&new, "cluster recover", 0, "1 groups").await?;
+    says(&new, "cluster recover", 0, "1 group").await?;
     let new = Rig::of(new, None).await?;
     assert_eq!(committed(&new).await?, Some(10));
     new.has(10..210).await
@@ -278,7 +278,7 @@ pub(crate) async fn a_lost_bucket_starts_afresh_with_what_the_disks_have(store: 
     drop(old);
 
     let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
-    says(&new, "cluster recover", 0, "2 topics, 1 groups").await?;
+    says(&new, "cluster recover", 0, "2 topics, 1 group").await?;
     let new = Rig::of(new, None).await?;
     assert_eq!(numbers(new.client.consumer("plain").start(StartAt::Earliest)).await?, [7]);
     new.has(100..200).await
@@ -317,6 +317,18 @@ pub(crate) async fn a_recovery_asks_before_a_size_limit_deletes_its_records(stor
     let new = Rig::of(new, None).await?;
     assert_eq!(committed(&new).await?, Some(10));
     new.has(0..800).await
+}
+
+pub(crate) async fn retention_by_age_and_the_deletion_of_a_topic_wait_for_no_commit(
+    store: Store,
+) -> Result<()> {
+    let rig = backed_up(&store, local(1)).await?;
+    let _open = hold_backup(&rig).await?;
+    rig.produce(0..200).await?;
+    rig.until("the upload", |rig| rig.log().end == 200).await?;
+    says(&rig.cluster, "topic alter t --retention 5s", 0, "").await?;
+    rig.until("the copy expires", |rig| rig.log().start > 0).await?;
+    rig.delete(&store).await
 }
 
 pub(crate) async fn damaged_records_of_the_only_replica_come_from_the_backup(store: Store) -> Result<()> {

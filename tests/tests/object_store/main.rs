@@ -56,6 +56,7 @@ mod directory {
         losses::a_lost_bucket_starts_afresh_with_what_the_disks_have,
         losses::a_recovery_asks_before_retention_deletes_its_records,
         losses::a_recovery_asks_before_a_size_limit_deletes_its_records,
+        losses::retention_by_age_and_the_deletion_of_a_topic_wait_for_no_commit,
         losses::damaged_records_of_the_only_replica_come_from_the_backup,
         losses::a_deleted_topic_comes_back_from_an_earlier_state_of_the_bucket,
         adoption::new_controllers_take_over_the_disks_and_the_objects_without_a_backup,

@@ -275,9 +275,10 @@ impl Store {
 
     async fn any_marker(&self) -> Result<String, StoreError> {
         for cluster in self.folders().await? {
-            let mut listed = self.list(&cluster.to_string()).await?.into_iter();
-            if let Some(marker) = listed.find(|name| names::is_marker(name)) {
-                return Ok(marker);
+            for name in self.list(&cluster.to_string()).await? {
+                if names::is_marker(&name) && self.get(&name, None).await? == MARKER_TEXT {
+                    return Ok(name);
+                }
             }
         }
         Err(StoreError::failed(format!("the node only reads, but no cluster has written to {}", self.0.url)))

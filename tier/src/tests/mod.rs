@@ -7,7 +7,7 @@ mod rig;
 
 use std::time::Duration;
 
-use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
+use plimsoll_proto::v1::{AbortedTransaction, RemoteLog, StoreFaultKind};
 
 use crate::{Retention, StoreError, TopicIds, Wanted, size};
 use rig::{PARTITION, World, batch, deleted};
@@ -278,5 +278,22 @@ async fn retention_and_deleted_records_free_a_full_store() {
         let log = log_of(&world);
         assert_eq!((log.start, log.end, world.names()), (100 * OBJECT, 132 * OBJECT, world.needed()));
         assert_eq!(node.read_all(&log).await, Ok(Vec::new()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_marker_tells_a_full_store_from_one_that_is_down_or_lost() {
+    for kind in [StoreFaultKind::Full, StoreFaultKind::Unspecified, StoreFaultKind::NoMarker] {
+        let world = World::new();
+        let node = world.node(1).await;
+        world.state().end = OBJECT;
+        match kind {
+            StoreFaultKind::Full => world.state().objects_max = Some(0),
+            StoreFaultKind::Unspecified => world.state().is_down = true,
+            StoreFaultKind::NoMarker => world.state().objects.clear(),
+        }
+        let work = futures::future::join(node.elected(), node.tier.store.watch());
+        assert!(node.report_after(SETTLED, work).await.is_some());
+        assert_eq!(node.tier.store.fault_kind(), kind);
     }
 }
