@@ -795,7 +795,7 @@ pub enum AlertState {
     Pending = 1,
     /// A maintenance window holds it back.
     Muted = 2,
-    /// The alert of its cause says enough, its servers are silent, or its subject is "flapping".
+    /// The alert of its cause says enough, or its servers are silent.
     Held = 3,
     Firing = 4,
     Resolved = 5,
@@ -3272,7 +3272,7 @@ pub struct RemoteLog {
 pub struct ObjectStoreInfo {
     #[prost(string, tag = "1")]
     pub url: ::prost::alloc::string::String,
-    /// Name of an object that tells this place from any other with the same URL.
+    /// Name of an object that tells this place from any other with the same URL. Empty after a fresh start, until a node has written it.
     #[prost(string, tag = "2")]
     pub marker: ::prost::alloc::string::String,
     /// Present while a storage node can't use the store.
@@ -3305,6 +3305,8 @@ pub struct ObjectStoreInfo {
     /// See `RecoveryStart`.
     #[prost(uint64, tag = "12")]
     pub remote_from_bytes: u64,
+    #[prost(uint64, tag = "20")]
+    pub keeps_expired_at_ms: u64,
     /// Partitions of `__offsets` that may lack groups of the back-up. They serve no client, and are not backed up.
     #[prost(uint32, repeated, tag = "13")]
     pub emptied_stores: ::prost::alloc::vec::Vec<u32>,
@@ -3359,6 +3361,9 @@ pub struct ObjectStoreFault {
     pub since_index: u64,
     #[prost(uint64, tag = "5")]
     pub since_ms: u64,
+    /// As the first node in `spu_ids` has reported it. From feature level 16 on.
+    #[prost(enumeration = "StoreFaultKind", tag = "20")]
+    pub kind: i32,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -3522,6 +3527,38 @@ impl MoveCause {
         }
     }
 }
+#[allow(clippy::all)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum StoreFaultKind {
+    Unspecified = 0,
+    /// The store answers that it lacks the marker: it is lost, or not mounted.
+    NoMarker = 1,
+    /// The marker can be read, but other requests keep failing.
+    Full = 2,
+}
+impl StoreFaultKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STORE_FAULT_KIND_UNSPECIFIED",
+            Self::NoMarker => "STORE_FAULT_KIND_NO_MARKER",
+            Self::Full => "STORE_FAULT_KIND_FULL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STORE_FAULT_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "STORE_FAULT_KIND_NO_MARKER" => Some(Self::NoMarker),
+            "STORE_FAULT_KIND_FULL" => Some(Self::Full),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod metadata_client {
     #![allow(
@@ -3654,6 +3691,10 @@ pub struct ConfigureObjectStoreRequest {
     /// Only checks the request.
     #[prost(bool, tag = "3")]
     pub dry_run: bool,
+    /// Forgets all objects of a store that is lost, so that the leaders upload their records again. Records that were only in the
+    /// store are given up. Refused unless all live nodes fail to use the store, and it lacks its marker.
+    #[prost(bool, tag = "20")]
+    pub starts_afresh: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3675,6 +3716,17 @@ pub struct RecoverRequest {
     /// Fences the old cluster, and goes on in its folder. Without it, the store of this cluster must be read-only.
     #[prost(bool, tag = "3")]
     pub take_over: bool,
+    /// A take-over refuses to begin without a disk of the old cluster, unless its storage node is named here, or all are lost.
+    #[prost(uint32, repeated, tag = "30")]
+    pub lost_spus: ::prost::alloc::vec::Vec<u32>,
+    #[prost(bool, tag = "31")]
+    pub all_are_lost: bool,
+    /// Takes only what the disks have, and reads nothing from the store. Names, settings and users do not come back.
+    #[prost(bool, tag = "32")]
+    pub disks_only: bool,
+    /// With `disks_only`: names for the topics, each as ID=NAME.
+    #[prost(string, repeated, tag = "33")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only reads the back-up, and checks that this cluster can take it.
     #[prost(bool, tag = "4")]
     pub dry_run: bool,
@@ -3687,6 +3739,12 @@ pub struct RecoverRequest {
     /// Begins even if the topics do not fit the disks.
     #[prost(bool, tag = "7")]
     pub ignores_room: bool,
+    /// Begins even if the retention time or the size limit of a topic deletes recovered records at once.
+    #[prost(bool, tag = "20")]
+    pub deletes_expired: bool,
+    /// Removes each such limit.
+    #[prost(bool, tag = "21")]
+    pub keeps_expired: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3705,6 +3763,17 @@ pub struct RecoverResponse {
     pub groups: u64,
     #[prost(uint64, tag = "6")]
     pub users: u64,
+    /// Number of partitions that have a log on the disks of the old cluster, and of those that have none.
+    #[prost(uint64, tag = "30")]
+    pub partitions_on_disks: u64,
+    #[prost(uint64, tag = "31")]
+    pub other_partitions: u64,
+    /// The topics on those disks that no catalog lists, each with its new name and its size.
+    #[prost(string, repeated, tag = "32")]
+    pub unlisted_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the old cluster kept no back-up. The store then has only the records of topics with remote storage.
+    #[prost(bool, tag = "33")]
+    pub lacks_backup: bool,
     /// Size of the topics without remote storage. Their leaders download them before they serve.
     #[prost(uint64, tag = "7")]
     pub download_bytes: u64,
@@ -3723,6 +3792,9 @@ pub struct RecoverResponse {
     /// True if this cluster has ended a recovery from this folder before. The request has changed nothing, and has no figures.
     #[prost(bool, tag = "12")]
     pub was_recovered: bool,
+    /// The topics whose limits would delete recovered records at once.
+    #[prost(string, repeated, tag = "20")]
+    pub expired_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The object that lists the topics of a back-up.
 #[allow(clippy::all)]
@@ -3742,6 +3814,7 @@ pub struct BackupCatalog {
     pub access: ::core::option::Option<Access>,
     #[prost(bool, tag = "6")]
     pub spills: bool,
+    /// 0 if the cluster keeps no back-up; from feature level 16 on.
     #[prost(uint64, tag = "7")]
     pub interval_ms: u64,
     #[prost(uint32, tag = "8")]
@@ -3769,7 +3842,7 @@ pub struct ChangeBackupRequest {
     pub incarnation: u64,
     #[prost(
         oneof = "change_backup_request::Step",
-        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12"
+        tags = "4, 5, 30, 31, 6, 7, 8, 9, 10, 11, 12, 20"
     )]
     pub step: ::core::option::Option<change_backup_request::Step>,
 }
@@ -3783,12 +3856,18 @@ pub mod change_backup_request {
         /// The sender has written a catalog with this `complete_ms`.
         #[prost(uint64, tag = "5")]
         SavedMs(u64),
+        /// Asks for the topics on the disks of a former cluster that this one does not have yet.
+        #[prost(bool, tag = "30")]
+        FindTopics(bool),
+        /// Ends a recovery that has used only those disks.
+        #[prost(bool, tag = "31")]
+        Adopted(bool),
         /// Only checks that the recovery can begin.
         #[prost(message, tag = "6")]
         Check(super::RecoveryStart),
         #[prost(message, tag = "7")]
         Begin(super::RecoveryStart),
-        /// Creates a topic with the id, the leader epochs and the uploaded logs that it has here.
+        /// Creates a topic with the id, the replicas, the leader epochs and the uploaded logs that it has here.
         #[prost(message, tag = "8")]
         Topic(super::TopicInfo),
         /// Ends the recovery with these users and permissions.
@@ -3802,10 +3881,13 @@ pub mod change_backup_request {
         Users(super::Access),
         #[prost(message, tag = "12")]
         Refilled(super::RefilledStore),
+        /// Only asks for the places of the partitions in `downloads`.
+        #[prost(message, tag = "20")]
+        Place(super::RecoveryStart),
     }
 }
 #[allow(clippy::all)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeBackupResponse {
     /// Version of the metadata after the step.
     #[prost(uint64, tag = "1")]
@@ -3816,12 +3898,38 @@ pub struct ChangeBackupResponse {
     /// The same without the offset stores.
     #[prost(uint64, tag = "3")]
     pub records_ms: u64,
+    /// For `find_topics`. The internal topic comes last.
+    #[prost(message, repeated, tag = "30")]
+    pub found: ::prost::alloc::vec::Vec<FoundTopic>,
     /// For `check`: the room on all disks.
     #[prost(uint64, tag = "4")]
     pub room_bytes: u64,
     /// For `check`: 0 if the topics fit. Otherwise the size from which on they need remote storage; absent if that is not enough.
     #[prost(uint64, optional, tag = "5")]
     pub remote_from_bytes: ::core::option::Option<u64>,
+    /// For `place`: the replicas of each partition, in the order of the request.
+    #[prost(message, repeated, tag = "20")]
+    pub placed: ::prost::alloc::vec::Vec<PartitionInfo>,
+}
+/// A topic on the disks of a former cluster. Its name and its settings serve if no catalog lists it.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundTopic {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub config: ::core::option::Option<TopicConfig>,
+    /// The partitions that have a log, in ascending order.
+    #[prost(uint32, repeated, tag = "4")]
+    pub partitions: ::prost::alloc::vec::Vec<u32>,
+    /// Size of one copy.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// The earliest one of its logs; see `ReplicaReport`.
+    #[prost(uint64, optional, tag = "6")]
+    pub first_appended_ms: ::core::option::Option<u64>,
 }
 /// An offset store has the groups of the back-up again.
 #[allow(clippy::all)]
@@ -3862,19 +3970,22 @@ pub struct RecoveryStart {
     /// Largest number of replicas of a topic.
     #[prost(uint32, tag = "5")]
     pub replicas_max: u32,
-    /// Only for `check`: the topics without remote storage.
+    /// Only for `check` and `place`: the topics that the cluster lacks.
     #[prost(message, repeated, tag = "6")]
     pub downloads: ::prost::alloc::vec::Vec<TopicDownload>,
     /// Topics of at least this size get remote storage, if they can have it. 0 for none.
     #[prost(uint64, tag = "7")]
     pub remote_from_bytes: u64,
+    /// A topic loses each limit that would delete records at this cluster time. 0 for none.
+    #[prost(uint64, tag = "20")]
+    pub keeps_expired_at_ms: u64,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicDownload {
-    #[prost(uint32, tag = "1")]
-    pub replicas: u32,
-    /// Size of each partition.
+    #[prost(message, optional, tag = "20")]
+    pub config: ::core::option::Option<TopicConfig>,
+    /// The bytes that each partition without an old disk must download. 0 with remote storage.
     #[prost(uint64, repeated, tag = "2")]
     pub bytes: ::prost::alloc::vec::Vec<u64>,
     #[prost(bool, tag = "3")]
@@ -4701,6 +4812,9 @@ pub struct VolumeFacts {
     /// Size of the journal of a controller that shares the process and the data directory with this node; 0 without one.
     #[prost(uint64, tag = "241")]
     pub controller_bytes: u64,
+    /// Absent if nothing is known to grow.
+    #[prost(message, optional, tag = "250")]
+    pub grower: ::core::option::Option<VolumeGrower>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4836,6 +4950,20 @@ pub struct TopicGrowth {
     /// Bytes that its replicas gain in the next hour, within their limits.
     #[prost(uint64, tag = "2")]
     pub bytes_in_hour: u64,
+}
+/// The topic, or the files of other programs, that takes the room of a volume fastest.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeGrower {
+    /// Empty for the files of other programs.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    /// The growth since the volume fell below its mark of reclaim.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// True while the volume is above that mark. `bytes` is then the growth that is expected in the next hour.
+    #[prost(bool, tag = "3")]
+    pub is_expected: bool,
 }
 /// The clients that write most to a topic.
 #[allow(clippy::all)]
@@ -5014,6 +5142,15 @@ pub struct ReplicaReport {
     /// The part of it that pressure may trim or evict, as of the last few seconds.
     #[prost(uint64, tag = "11")]
     pub freeable_bytes: u64,
+    /// The latest leader epoch that the log knows, also one without records.
+    #[prost(uint32, tag = "30")]
+    pub known_epoch: u32,
+    /// Size of the file of an offset store; 0 for other logs.
+    #[prost(uint64, tag = "31")]
+    pub area_bytes: u64,
+    /// Cluster time from which the age of its oldest records counts.
+    #[prost(uint64, optional, tag = "32")]
+    pub first_appended_ms: ::core::option::Option<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5400,12 +5537,14 @@ pub struct ChangeRemoteRequest {
     /// At most 256.
     #[prost(message, repeated, tag = "4")]
     pub changes: ::prost::alloc::vec::Vec<RemoteChange>,
-    /// Becomes the object store of the cluster, unless it has one.
+    /// Becomes the object store of the cluster, unless it has one. A store that starts afresh takes its marker.
     #[prost(message, optional, tag = "5")]
     pub store: ::core::option::Option<ObjectStoreInfo>,
     /// The reason why the sender can't use the store; empty if it can. Absent if the sender does not tell.
     #[prost(string, optional, tag = "6")]
     pub failure: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "StoreFaultKind", tag = "20")]
+    pub fault_kind: i32,
     /// Replaces the claim of the cluster, if it has the next generation.
     #[prost(message, optional, tag = "7")]
     pub claim: ::core::option::Option<StoreClaim>,
@@ -6600,6 +6739,12 @@ pub struct SpuStatus {
     /// Memory and files of the node, from its last heartbeat.
     #[prost(message, optional, tag = "5")]
     pub process: ::core::option::Option<ProcessFacts>,
+    /// The storage nodes that get no connection to this one, although it sends heartbeats.
+    #[prost(uint32, repeated, tag = "6")]
+    pub unreached_by: ::prost::alloc::vec::Vec<u32>,
+    /// Time until leaderships may return to the node, if it has lost them again because its followers did not reach it.
+    #[prost(uint64, tag = "7")]
+    pub unreached_wait_ms: u64,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6662,6 +6807,9 @@ pub struct ClusterStatusResponse {
     /// Absent without mirrored topics.
     #[prost(message, optional, tag = "22")]
     pub mirror: ::core::option::Option<MirrorSummary>,
+    /// True while storage nodes have the logs of a former cluster, and no recovery has taken them over.
+    #[prost(bool, tag = "38")]
+    pub is_adopting: bool,
     /// The partitions that may have lost acknowledged records in the last 24 hours, each with its last `unclean_election`.
     #[prost(message, repeated, tag = "170")]
     pub losses: ::prost::alloc::vec::Vec<ClusterEvent>,
@@ -6687,7 +6835,7 @@ pub struct ClusterEvent {
     /// topic_created, topic_deleted, topic_altered, partitions_added, reassignment_started, reassignment_finished,
     /// reassignment_cancelled, controllers_changed, unclean_election, mark_lowered, mark_restored, spu_removed,
     /// feature_level_raised, object_store_state, backup_state, mirror_state, topic_promoted,
-    /// topic_state, moves_state, replica_relocated, volume_drain, volume_removed, spu_memory,
+    /// topic_state, moves_state, replica_relocated, volume_drain, volume_removed, spu_memory, partition_state,
     /// access_changed, quotas_changed, settings_changed, maintenance_changed, partition_released, records_deleted,
     /// offsets_reset, offsets_deleted, offsets_expired, group_deleted, transaction_aborted, volume_ordered, recovery_ordered,
     /// transfer_ordered, actions_dropped.

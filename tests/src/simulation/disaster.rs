@@ -52,7 +52,7 @@ const CALL_MAX: Duration = Duration::from_secs(3);
 /// The store has its faults meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// How the topic of the jobs loses its records.
+/// The way in which the topic of the jobs loses its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Deletion {
     /// A size limit that keeps unread records.

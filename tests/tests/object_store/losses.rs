@@ -255,7 +255,7 @@ pub(crate) async fn a_copy_keeps_deleted_records_until_it_has_the_commits(store:
 }
 
 pub(crate) async fn a_lost_bucket_starts_afresh_with_what_the_disks_have(store: Store) -> Result<()> {
-    let old = backed_up(&store, config(1)).await?;
+    let old = backed_up(&store, config(2)).await?;
     old.client.admin().create_topic("plain", local(1)).await?;
     old.client.producer("plain").build().await?.send(record(7)).await?.await?;
     old.produce(0..100).await?;
