@@ -229,20 +229,22 @@ fn a_cut_link_is_one_page_and_explains_only_the_copies_behind_it() {
 }
 
 #[test]
-fn a_forecast_pages_only_below_the_mark_and_its_page_lasts_while_the_disk_is_there() {
+fn a_forecast_pages_only_below_the_mark_and_its_page_lasts_until_room_and_time_are_back() {
     const HOUR_MS: u64 = 3_600_000;
     let page = format!("RECLAIM_CANNOT_KEEP_UP {DISK_OF_1}");
     for (free_bytes, full_in_ms, pages, is_over) in [
         (14 * GIB, 4 * HOUR_MS, true, false),
         (14 * GIB, 5 * HOUR_MS, false, false),
         // The level has not followed the free space yet.
-        (28 * GIB, 60_000, false, true),
+        (28 * GIB, 60_000, false, false),
+        (28 * GIB, 5 * HOUR_MS, false, true),
     ] {
         let mut world = well();
         level(&mut world, DiskLevel::Reclaim, DiskCause::Bytes, free_bytes);
         world.facts().forecast.get_or_insert_default().read_only_in_ms = Some(full_in_ms);
         assert_eq!(sent(&world, &[]).contains(&page), pages, "{free_bytes}, {full_in_ms}");
-        assert_eq!(verdict(&world.findings()) == Verdict::Ok, is_over, "{free_bytes}, {full_in_ms}");
+        let has_room = free_bytes == 28 * GIB;
+        assert_eq!(verdict(&world.findings()) == Verdict::Ok, has_room, "{free_bytes}, {full_in_ms}");
         let volume = Subject::Volume(1, "/data".to_owned());
         assert_eq!(judged(&world, &[]).is_over(Code::ReclaimCannotKeepUp, &volume), is_over);
     }
