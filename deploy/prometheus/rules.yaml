@@ -189,6 +189,20 @@ groups:
             plimsoll cluster health
           runbook: "docs/runbooks.md#spu_suspect"
 
+      - alert: PlimsollSpuUnreachable
+        expr: |
+          max by (cluster) (plimsoll:finding{code="SPU_UNREACHABLE"}) == 1
+          or max by (cluster) (plimsoll:finding{code="SPU_UNREACHABLE"} and on (cluster) ALERTS{alertname="PlimsollSpuUnreachable", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollSpuUnreachable"})
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: SPU_UNREACHABLE, from: leader }
+        annotations:
+          summary: "A storage node sends heartbeats, but another node gets no connection to it"
+          remedy: "Repair the network or the firewall between the nodes that the finding names, or correct the address that the node advertises. If its link is too slow for its followers, `plimsoll spu cordon SPU` keeps leaderships from returning to it."
+          next: |-
+            plimsoll spu list
+          runbook: "docs/runbooks.md#spu_unreachable"
+
       - alert: PlimsollMemoryLow
         expr: |
           max by (cluster, spu) (plimsoll:finding{code="MEMORY_LOW"}) == 1
@@ -790,20 +804,6 @@ groups:
           next: |-
             plimsoll alert test
           runbook: "docs/runbooks.md#watchdog"
-
-      - alert: PlimsollClusterHeadroom
-        expr: |
-          max by (cluster) (plimsoll:finding{code="CLUSTER_HEADROOM"}) == 1
-          or max by (cluster) (plimsoll:finding{code="CLUSTER_HEADROOM"} and on (cluster) ALERTS{alertname="PlimsollClusterHeadroom", alertstate="firing"})
-          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollClusterHeadroom"})
-        keep_firing_for: 10m
-        labels: { severity: ticket, kind: warning, code: CLUSTER_HEADROOM, from: all }
-        annotations:
-          summary: "If the fullest storage node were lost, the others could not take its records and stay above their throttle marks"
-          remedy: "Add a node or disks, or shorten retention."
-          next: |-
-            plimsoll disk
-          runbook: "docs/runbooks.md#cluster_headroom"
 
       - alert: PlimsollMoveStalled
         expr: |
