@@ -22,7 +22,7 @@ const WITNESSES: usize = 2;
 /// A run of a node, and the witnesses that did not reach it.
 type Probed = ((SpuId, Incarnation), BTreeSet<SpuId>);
 
-/// What keeps other nodes from one node, for its status.
+/// The faults of the links to one node, for its status.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LinkFaults {
     pub(super) unreached_by: BTreeSet<SpuId>,
