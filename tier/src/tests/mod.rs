@@ -292,8 +292,9 @@ async fn the_marker_tells_a_full_store_from_one_that_is_down_or_lost() {
             StoreFaultKind::Unspecified => world.state().is_down = true,
             StoreFaultKind::NoMarker => world.state().objects.clear(),
         }
-        let work = futures::future::join(node.elected(), node.tier.store.watch());
-        assert!(node.report_after(SETTLED, work).await.is_some());
+        // A fault ends with its work, so the work must outlive the question.
+        let mut work = Box::pin(futures::future::join(node.elected(), node.tier.store.watch()));
+        assert!(node.report_after(SETTLED, &mut work).await.is_some());
         assert_eq!(node.tier.store.fault_kind(), kind);
     }
 }
