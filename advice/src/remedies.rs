@@ -68,6 +68,10 @@ impl Remedy {
 pub fn worthwhile_bytes(state: &PlanReclaimResponse) -> u64 {
     let bytes = match (state.recovery_missing_bytes, state.missing_bytes) {
         (0, 0) => state.used_bytes.saturating_add(state.free_bytes) / WORTH_PART,
+        // A partial deletion would cost records, and the volume would still refuse.
+        (missing, _) if missing > state.holds.iter().map(|held| held.bytes).sum::<u64>() + state.bytes => {
+            missing
+        }
         (0, missing) | (missing, _) => missing / HELPFUL_PART,
     };
     bytes.max(1)

@@ -110,8 +110,10 @@ pub struct Forecaster {
     topics: BTreeMap<TopicId, GrowthHistory>,
     small_topics: GrowthHistory,
     other_files: GrowthHistory,
-    /// The growth since the last look at which the volume was above its mark of reclaim. `None` stands for other files.
+    /// The growth below the mark of reclaim. `None` stands for other files.
     grown: BTreeMap<Option<TopicId>, f64>,
+    /// The room above that mark at the last look.
+    room_before: f64,
 }
 
 impl Forecaster {
@@ -126,7 +128,12 @@ impl Forecaster {
         self.other_files.add(load.others_grown, passed_s);
         let topics = load.topics.iter().map(|(id, topic)| (Some(*id), topic.grown));
         let changes = topics.chain([(None, load.others_grown)]).filter(|_| load.is_short());
-        self.grown = changes.map(|(id, change)| (id, change + self.grown.get(&id).unwrap_or(&0.0))).collect();
+        // Say 60 MiB were above the mark, and 80 MiB have come since. Then a quarter of each change counts.
+        let taken: f64 = changes.clone().map(|(_, change)| change.max(0.0)).sum();
+        let share = (1.0 - self.room_before / taken.max(1.0)).max(0.0);
+        self.grown =
+            changes.map(|(id, change)| (id, change * share + self.grown.get(&id).unwrap_or(&0.0))).collect();
+        self.room_before = load.room[0];
     }
 
     /// Gives a series to each topic that grows, while there is one left or a much smaller topic has one.

@@ -168,9 +168,11 @@ fn the_grower_is_what_took_the_last_room_and_not_what_is_large() {
     };
     let steady = (0..60).map(|_| look(5000.0, 0.0, 1e9)).collect::<Vec<_>>().pop().flatten();
     assert!(matches!(steady, Some((true, 3_500_000..3_700_000, true))), "{steady:?}");
-    assert_eq!(look(10.0, 700.0, 0.0), Some((false, 700, false)));
+    look(0.0, 0.0, 960.0);
+    assert_eq!(look(1024.0, 0.0, 0.0), Some((true, 64, false)), "growth above the mark does not count");
+    assert_eq!(look(0.0, 700.0, 0.0), Some((false, 700, false)));
     assert_eq!(look(0.0, 0.0, 0.0), Some((false, 700, false)), "a full disk remembers");
-    assert_eq!(look(800.0, 0.0, 0.0), Some((true, 810, false)));
-    look(0.0, -700.0, 1e9);
-    assert_eq!(look(0.0, 5.0, 0.0), Some((false, 5, false)), "the next shortage counts anew");
+    assert_eq!(look(800.0, 0.0, 0.0), Some((true, 864, false)));
+    look(0.0, -700.0, 3.0);
+    assert_eq!(look(0.0, 8.0, 0.0), Some((false, 5, false)), "the next shortage counts anew");
 }

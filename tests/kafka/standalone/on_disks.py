@@ -52,17 +52,19 @@ def a_few_gib_on_a_large_disk_are_enough(laptop: Laptop) -> None:
 
 
 def health_names_the_file_that_grew_and_its_advice_ends_the_refusal(laptop: Laptop) -> None:
-    disk = mounted(laptop, disks.small_disk(laptop.home / "disk", 128))
+    disk = mounted(laptop, disks.small_disk(laptop.home / "disk", 256))
     server = laptop.serve(disk / "data", "--create-topic", "idle")
-    laptop.type("produce idle", server, ("x" * 100_000 + "\n") * 750)
+    # The topic is larger than the junk will be, and leaves the disk above its marks.
+    laptop.type("produce idle", server, ("x" * 100_000 + "\n") * 1250)
 
     def health() -> str:
         return laptop.type("health", server, code=None).stdout
 
-    def has_seen_the_topic() -> bool:
-        return bool(json.loads(laptop.type("disk -o json", server).stdout)["topics"][0]["fill_bytes_per_s"])
+    def rate() -> object:
+        return json.loads(laptop.type("disk -o json", server).stdout)["topics"][0]["fill_bytes_per_s"]
 
-    until("the node has looked", has_seen_the_topic)
+    before = rate()
+    until("the node has looked again", lambda: rate() != before)
     disks.fill(disk)
     until("the cause", lambda: "have grown by" in health() and len(health().splitlines()) == 3)
     effect, cause, way_out = health().splitlines()
