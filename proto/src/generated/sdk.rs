@@ -940,7 +940,8 @@ pub struct ErrorDetail {
     /// With THROTTLED: the reason is TOPIC_FULL. Older clients would not retry after that reason.
     #[prost(bool, tag = "19")]
     pub is_topic_full: bool,
-    /// With TOPIC_FULL: the group that is furthest behind. Empty if no group has committed there, or if that is not known.
+    /// With TOPIC_FULL: the group that is furthest behind. Empty if no group has committed there, if that is not known, or
+    /// if the caller may not describe the group.
     #[prost(string, tag = "20")]
     pub group: ::prost::alloc::string::String,
 }
@@ -1899,6 +1900,9 @@ pub struct DescribeGroupResponse {
     /// True for a share group. All records before its offsets are done, and some behind them.
     #[prost(bool, tag = "6")]
     pub is_queue: bool,
+    /// True if it has rebalanced at least four times in the last two minutes.
+    #[prost(bool, tag = "7")]
+    pub keeps_rebalancing: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1943,6 +1947,12 @@ pub struct GroupCommit {
     /// True if the group had members, and has none now.
     #[prost(bool, tag = "5")]
     pub is_abandoned: bool,
+    /// Cluster time of the commit; 0 from version 0.3.
+    #[prost(uint64, tag = "6")]
+    pub committed_ms: u64,
+    /// True if the group rebalances again and again.
+    #[prost(bool, tag = "7")]
+    pub is_rebalancing: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1950,6 +1960,9 @@ pub struct GroupCommitsResponse {
     /// At most 3 MiB, and at most 5 s old.
     #[prost(message, repeated, tag = "1")]
     pub commits: ::prost::alloc::vec::Vec<GroupCommit>,
+    /// These have a lag, but raise no finding: partitions without a commit, with the offset 0, and topics that the members have dropped.
+    #[prost(message, repeated, tag = "3")]
+    pub unwatched: ::prost::alloc::vec::Vec<GroupCommit>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2477,12 +2490,28 @@ pub struct MirrorNotes {
     /// A checksum of the settings that the mirror has given to the topic; 0 for none.
     #[prost(fixed32, optional, tag = "3")]
     pub settings: ::core::option::Option<u32>,
-    /// The end of each partition at the promotion.
+    /// The end of each partition at the promotion. In a request, it also replaces `source_ends` and `source_commits`.
     #[prost(uint64, repeated, tag = "4")]
     pub promoted_ends: ::prost::alloc::vec::Vec<u64>,
     /// The account of a mirror is stored with its first topic.
     #[prost(message, optional, tag = "5")]
     pub account: ::core::option::Option<MirrorAccount>,
+    /// The end of each partition in the source at the promotion. Empty after a forced one. Needs feature level 16.
+    #[prost(uint64, repeated, tag = "6")]
+    pub source_ends: ::prost::alloc::vec::Vec<u64>,
+    /// The commits in the source at that time. A request adds groups. Needs feature level 16.
+    #[prost(message, repeated, tag = "7")]
+    pub source_commits: ::prost::alloc::vec::Vec<SourceCommits>,
+}
+/// The commits of one group in one topic.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourceCommits {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// For each partition: 1 plus the committed offset; 0 for none.
+    #[prost(uint64, repeated, tag = "2")]
+    pub offsets: ::prost::alloc::vec::Vec<u64>,
 }
 /// Offsets of one partition in which a copy differs from its source, or may differ.
 #[allow(clippy::all)]
@@ -4884,7 +4913,7 @@ pub struct HeldTopic {
     #[prost(string, tag = "7")]
     pub group: ::prost::alloc::string::String,
 }
-/// A consumer group and a topic, in the partitions of one volume. Each partition of a group is counted by one node.
+/// A consumer group and a topic, in the partitions of one volume. The leader of each partition counts it.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupAtRisk {
@@ -4904,6 +4933,8 @@ pub struct GroupAtRisk {
     /// Records that were deleted before the group read them: those that it will skip, and those that it has just skipped.
     #[prost(uint64, tag = "6")]
     pub lost_records: u64,
+    #[prost(enumeration = "GroupObstacle", tag = "8")]
+    pub obstacle: i32,
 }
 /// The future of a volume, from the limits of its topics and the rhythm of their writes.
 #[allow(clippy::all)]
@@ -5602,6 +5633,52 @@ impl TopicHolder {
             "TOPIC_HOLDER_UNKNOWN" => Some(Self::Unknown),
             "TOPIC_HOLDER_GROUP" => Some(Self::Group),
             "TOPIC_HOLDER_NO_GROUP" => Some(Self::NoGroup),
+            _ => None,
+        }
+    }
+}
+/// The reason why a group does not keep up. If its partitions differ, the greatest number counts.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum GroupObstacle {
+    /// The group commits new offsets.
+    Unspecified = 0,
+    /// It has stopped committing, for a reason that no server knows.
+    Stopped = 1,
+    /// It has stopped before records that only the object store has.
+    ObjectStore = 2,
+    /// It has stopped before the first record of an open transaction.
+    Transaction = 3,
+    /// It has rebalanced at least four times in the last two minutes.
+    Rebalances = 4,
+    /// It had members, and has none now.
+    NoMembers = 5,
+}
+impl GroupObstacle {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "GROUP_OBSTACLE_UNSPECIFIED",
+            Self::Stopped => "GROUP_OBSTACLE_STOPPED",
+            Self::ObjectStore => "GROUP_OBSTACLE_OBJECT_STORE",
+            Self::Transaction => "GROUP_OBSTACLE_TRANSACTION",
+            Self::Rebalances => "GROUP_OBSTACLE_REBALANCES",
+            Self::NoMembers => "GROUP_OBSTACLE_NO_MEMBERS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "GROUP_OBSTACLE_UNSPECIFIED" => Some(Self::Unspecified),
+            "GROUP_OBSTACLE_STOPPED" => Some(Self::Stopped),
+            "GROUP_OBSTACLE_OBJECT_STORE" => Some(Self::ObjectStore),
+            "GROUP_OBSTACLE_TRANSACTION" => Some(Self::Transaction),
+            "GROUP_OBSTACLE_REBALANCES" => Some(Self::Rebalances),
+            "GROUP_OBSTACLE_NO_MEMBERS" => Some(Self::NoMembers),
             _ => None,
         }
     }
@@ -9226,8 +9303,8 @@ pub struct GroupLag {
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListGroupLagsResponse {
-    /// Those that are the furthest behind first; at most 1,000 lags, which are at most 5 s old. Each partition of a group
-    /// is counted by one node, so add up the answers of all nodes.
+    /// Those that are the furthest behind first; at most 1,000 lags, which are at most 5 s old. Only the leader of a
+    /// partition counts it, so add up the answers of all nodes.
     #[prost(message, repeated, tag = "1")]
     pub lags: ::prost::alloc::vec::Vec<GroupLag>,
     /// Unread records that the whole node has deleted since its start, by group; at most 100 groups.
