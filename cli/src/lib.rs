@@ -383,7 +383,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 78] = [
+    const FREE_TEXT: [&str; 79] = [
         "advertise",
         "allow-host",
         "audience",
@@ -436,6 +436,7 @@ mod tests {
         "proxy",
         "rack",
         "reason",
+        "save-in",
         "schema-registry",
         "schema-registry-ca",
         "schema-registry-password-file",
