@@ -71,7 +71,7 @@ pub async fn promote_by_force(
     new_version(client).await?;
     let stored = StoredNotes::read(client).await?;
     let candidates =
-        candidates(host, client, |topic| topic.config.filter(|_| selection.has(&topic.name))).await?;
+        candidates(host, client, |topic| topic.config.filter(|_| selection.has(&topic.name)).map(Ok)).await?;
     let deletions = Box::pin(limits::find(host, client, selection, &candidates, None)).await;
     refuse_open(&deletions.account)?;
     let mut promotion = Promotion::of(&candidates, deletions.account);
@@ -114,17 +114,14 @@ async fn new_version(client: &Client) -> Result<u64, MirrorError> {
 async fn candidates(
     host: &Host,
     client: &Client,
-    config_of: impl Fn(&TopicInfo) -> Option<TopicConfig>,
+    config_of: impl Fn(&TopicInfo) -> Option<Result<TopicConfig, String>>,
 ) -> Result<Vec<Candidate>, MirrorError> {
     let image = client.metadata();
     let mut all = Vec::new();
     for (id, topic) in image.topics.iter().filter(|(_, topic)| topic.is_mirrored()) {
-        all.extend(config_of(topic).map(|config| Candidate {
-            id: *id,
-            topic: topic.clone(),
-            config,
-            ends: Vec::new(),
-        }));
+        let Some(config) = config_of(topic) else { continue };
+        let config = config.map_err(|why| MirrorError::NotReady(vec![format!("{}: {why}", topic.name)]))?;
+        all.push(Candidate { id: *id, topic: topic.clone(), config, ends: Vec::new() });
     }
     let mut asked = Vec::new();
     for id in all.iter().flat_map(Candidate::partitions) {
@@ -236,7 +233,7 @@ pub(crate) async fn promote(mirror: &Mirror, dry_run: bool) -> Result<Promotion,
     let stored = StoredNotes::read(client).await?;
     let names = BTreeSet::from_iter(topics::names(pairs));
     let config_of =
-        |topic: &TopicInfo| names.get(&topic.name).and_then(|_| first.settings.followed(topic, &stored));
+        |topic: &TopicInfo| names.contains(&topic.name).then(|| first.settings.followed(topic, &stored));
     let candidates = candidates(host, client, config_of).await?;
     let deletions = Box::pin(limits::find(host, client, selection, &candidates, Some(&last.ends))).await;
     let is_whole = !shortfalls.iter().any(|it| it.state == State::Accepted);

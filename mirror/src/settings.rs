@@ -10,7 +10,6 @@ use plimsoll_kafka_terms::import;
 use plimsoll_kafka_terms::settings::{Source as Origin, describe};
 use plimsoll_proto::compaction::{CleaningSettings, is_cleaned};
 use plimsoll_proto::feature::Feature;
-use plimsoll_proto::protection;
 use plimsoll_proto::topic::{BATCH_BYTES, KafkaSettings, USUAL_BATCH_BYTES_MAX, altered};
 use plimsoll_proto::v1::{self, TopicConfig, TopicInfo};
 use twox_hash::XxHash32;
@@ -101,17 +100,12 @@ fn stored_checksum(topic: &TopicInfo, notes: &StoredNotes) -> Option<u32> {
     notes.of(&topic.topic_id)?.settings.filter(|stored| *stored != 0)
 }
 
-/// The configuration after the topic has got these values. `None` if it has them.
-fn with_values(ours: &TopicInfo, values: &KafkaSettings) -> Option<TopicConfig> {
-    altered(ours.config.as_ref()?, &import::change(ours, values).ok()??).ok()
-}
-
 /// True if somebody has changed the settings here, or if the protection of the topic refuses these values.
 fn keeps_own(ours: &TopicInfo, values: &KafkaSettings, notes: &StoredNotes) -> bool {
-    let is_refused =
-        |after| protection::allow_change(&ours.name, &ours.config.unwrap_or_default(), &after).is_err();
+    let config = ours.config.map(|config| TopicConfig { is_protected: false, ..config });
+    let works_unprotected = || import::change(&TopicInfo { config, ..ours.clone() }, values).is_ok();
     stored_checksum(ours, notes).is_some_and(|stored| stored != checksum(ours))
-        || with_values(ours, values).is_some_and(is_refused)
+        || (import::change(ours, values).is_err() && works_unprotected())
 }
 
 /// The portable settings of some topics of the source, or the reason why a topic has none.
@@ -164,11 +158,14 @@ impl TopicValues {
         Ok(values.iter().filter(differs).map(|(name, _)| name.clone()).collect())
     }
 
-    /// The configuration that a topic has after [`Self::follow`].
-    pub(crate) fn followed(&self, ours: &TopicInfo, notes: &StoredNotes) -> Option<TopicConfig> {
-        let values = self.values.get(&ours.name).and_then(|values| values.as_ref().ok());
-        let values = values.filter(|values| !keeps_own(ours, values, notes));
-        values.and_then(|values| with_values(ours, values)).or(ours.config)
+    /// The configuration that a topic has after [`Self::follow`], or the reason why that call would fail.
+    pub(crate) fn followed(&self, ours: &TopicInfo, notes: &StoredNotes) -> Result<TopicConfig, String> {
+        let config = ours.config.unwrap_or_default();
+        let request = match self.values.get(&ours.name) {
+            Some(Ok(values)) if !keeps_own(ours, values, notes) => import::change(ours, values)?,
+            Some(_) | None => None,
+        };
+        Ok(request.and_then(|request| altered(&config, &request).ok()).unwrap_or(config))
     }
 
     /// Creates the topics, or gives them the settings and the partitions of the source. Returns the problems of single topics.
