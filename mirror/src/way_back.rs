@@ -1,10 +1,10 @@
-//! `mirror verify --way-back`: checks that Kafka has all our records, and that no group would skip one there.
+//! `mirror verify --way-back`: checks that Kafka has all our records, and that no group would skip or repeat one there.
 //!
 //! MirrorMaker 2 gives records new offsets, and may repeat some. So our records must appear in Kafka in their order:
 //!
 //! ```text
 //!   here    a b c d        a group has read a and b
-//!   Kafka   a b a b c d    its commit there must not lie behind c
+//!   Kafka   a b a b c d    its commit there must lie behind the first b, and not behind c
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,7 +99,7 @@ fn check_group(
     let (state, found) = match commit.map(|commit| commit.offset) {
         Some(offset) if place.contains(&offset) => return,
         Some(offset) if offset < *place.start() => {
-            (State::Noted, format!("would read records again from offset {offset} on"))
+            (State::Lasting, format!("would read records again from offset {offset} on"))
         }
         Some(offset) => (State::Lasting, format!("may skip records at offset {offset}")),
         // MirrorMaker copies no commit for a partition without records.

@@ -2,6 +2,7 @@
 
 import dataclasses
 import time
+from collections import Counter
 from contextlib import AbstractContextManager
 
 from confluent_kafka.admin import (
@@ -101,7 +102,8 @@ def streams_moves_in_the_middle_and_back_and_counts_exactly(shared: Move) -> Non
     with application(it.source, "back") as program:
         program.until("all counts", lambda: len(counts(it.source)) >= len(numbers))
     found = counts(it.source)
-    expect(sorted(number for number, _ in found), numbers)
+    seen, given = Counter(number for number, _ in found), Counter(numbers)
+    expect({"lost": given - seen, "repeated": seen - given}, {"lost": Counter(), "repeated": Counter()})
     expect(sorted((n % 10, count) for n, count in found), sorted((n % 10, n // 10 + 1) for n in numbers))
 
 

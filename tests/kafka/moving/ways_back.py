@@ -77,7 +77,7 @@ def the_check_of_the_way_back_finds_each_loss(it: Move) -> None:
     it.source.write(it.topic, "cd")
     astray = (1, {f"commit:{it.topic}@{it.topic}/0"})
     expect(open_ids(), astray)
-    for offset, expected in ((6, astray), (0, (0, set())), (5, (0, set()))):
+    for offset, expected in ((6, astray), (0, astray), (5, (0, set()))):
         it.source.commit(it.topic, offset)
         expect(open_ids(), expected)
 
