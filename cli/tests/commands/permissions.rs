@@ -195,7 +195,7 @@ fn no_command_and_no_page_names_the_group_or_the_writer_of_a_hidden_fault() {
         "group delete billing",
         &format!("produce orders --file {two}"),
         "spu drain 1",
-        "disk reclaim --spu 1",
+        "disk reclaim --spu 1 --target-free 1MiB",
         "partition pause-moves",
     ] {
         let (code, said) = run("Jane_Doe", &format!("{line} --dry-run"));
