@@ -87,7 +87,7 @@ fn a_group_is_looked_at_as_it_would_go_on_and_stays_as_it_is() {
     let group = || cluster.json(&["group", "describe", "g"]);
     let before = group();
     let committed = before["offsets"].as_array().unwrap().iter().map(|read| &read["committed"]);
-    assert_eq!(committed.collect::<Vec<_>>(), [&json!(2)], "{before:#}");
+    assert_eq!(committed.collect::<Vec<_>>(), [&json!(null), &json!(2)], "{before:#}");
     for more in [&["--until-end"][..], &["--count", "4"]] {
         let (lines, err) = look("g", more);
         assert_eq!(lines, ["0/0 a", "0/1 b", "0/2 c", "1/2 c"], "from what is committed, else from --from");

@@ -185,6 +185,8 @@ fn a_running_group_loses_its_offsets_only_in_a_topic_that_it_does_not_read() {
         let client = Client::builder().controllers([&shop.cluster.controller]).build().await.unwrap();
         let group = client.group("g");
         let _member = group.topics(["read"]).build().await.unwrap();
+        // The member joins in the background.
+        while group.describe().await.unwrap().members.is_empty() {}
         let [read, left] = ["read", "left"].map(|topic| client.topic_id(topic).unwrap());
         assert_eq!(group.delete_offsets(read).await.unwrap_err().reason(), Some(Reason::GroupActive));
         shop.says("group delete g --topic left", 0, &["1 partition ", "unless a group commits"]);

@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_advice::lags;
-use plimsoll_client::{Offset, OnTrimmed, Producer, Record, StartAt};
+use plimsoll_client::{Offset, OnTrimmed, Producer, Record, SpuId, StartAt};
 use plimsoll_history::{Trouble, Victim};
 use plimsoll_host::Random;
 use plimsoll_proto::feature::Feature;
+use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
+use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::group::EXPECTED;
 
-use super::trials::{TOPIC, create, place, write};
+use super::trials::{RECORD_BYTES, TOPIC, create, place, write};
 use super::{ask, await_named, is_named};
 use crate::simulation::copies::{NEW_SPU, retry};
 use crate::simulation::observer::{self, Observer, Problem};
@@ -34,7 +36,7 @@ pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
     match Random::seeded(seed ^ APART).below(4) {
         0 => Box::pin(stop_and_move(observer, &producer)).await,
         1 => Box::pin(jump(observer, &producer)).await,
-        2 => Box::pin(wait_for_transaction(observer, &producer)).await,
+        2 => Box::pin(wait_for_transaction(observer)).await,
         _ => Box::pin(lose_as_meant(observer, &producer)).await,
     }
 }
@@ -54,6 +56,10 @@ async fn commit_start(observer: &Observer, group: &str) -> Result<(), Problem> {
 
 async fn overflow(observer: &Observer, producer: &Producer) -> Result<(), Problem> {
     write(producer, RECORDS).await?;
+    await_deletion(observer).await
+}
+
+async fn await_deletion(observer: &Observer) -> Result<(), Problem> {
     let (partition, _) = observer.partition_of(TOPIC, 0)?;
     retry(observer, "see the limit delete records", async || {
         match observer.client.partition_ends(partition, None).await?.log_start {
@@ -120,13 +126,17 @@ async fn jump(observer: &Observer, producer: &Producer) -> Result<(), Problem> {
 }
 
 /// An open transaction keeps a group from reading until the limit deletes its records.
-async fn wait_for_transaction(observer: &Observer, producer: &Producer) -> Result<(), Problem> {
+async fn wait_for_transaction(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a group that waits for a transaction");
     commit_start(observer, GROUP).await?;
     let mut slow = observer.client.transactional_producer("slow").timeout(5 * STOPPED_WITHIN).build().await?;
-    slow.send(TOPIC, Record::new("first")).await?;
-    slow.flush().await?;
-    lose_records(observer, producer).await?;
+    observer.told.borrow_mut().witness.lasting.insert(Trouble::Unread);
+    // A transaction blocks the log only while one of its records is there.
+    for _ in 0..RECORDS {
+        slow.send(TOPIC, Record::new("x".repeat(RECORD_BYTES))).await?;
+        slow.flush().await?;
+    }
+    await_deletion(observer).await?;
     await_named(observer, async || vec![victim()]).await?;
     let said = observer.told.borrow().witness.witness.said().to_vec();
     if !said.iter().any(|said| said.member == GROUP && said.detail.contains("transaction")) {
@@ -134,6 +144,25 @@ async fn wait_for_transaction(observer: &Observer, producer: &Producer) -> Resul
     }
     slow.abort().await?;
     give_up(observer).await
+}
+
+/// The new coordinator does not know the topics of the members at first.
+async fn change_coordinator(observer: &Observer, group: &str) -> Result<(), Problem> {
+    retry(observer, "change the coordinator", async || {
+        let image = observer.client.metadata();
+        let stores = &image.topic_by_name(OFFSETS_TOPIC).ok_or("no offsets are stored")?.partitions;
+        let index = coordinator_partition(group, saturate::<u32>(stores.len()));
+        let store = &stores[saturate::<usize>(index)];
+        if let Some(other) = store.in_sync.iter().find(|spu| **spu != store.leader) {
+            observer
+                .client
+                .admin()
+                .elect_leader(OFFSETS_TOPIC, index, Some(SpuId(*other)), false, false)
+                .await?;
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// One group has dropped the topic, one only tails it, and one expects losses. Each has a lag. The witness allows no finding.
@@ -153,6 +182,8 @@ async fn lose_as_meant(observer: &Observer, producer: &Producer) -> Result<(), P
     }
     overflow(observer, producer).await?;
     host.clock.sleep(STOPPED_WITHIN).await;
+    change_coordinator(observer, "dropped").await?;
+    host.clock.sleep(SURVEYED_WITHIN).await;
     ask(observer).await?;
     retry(observer, "see the lags", async || {
         let lags = lags::ask(client, host).await;

@@ -19,7 +19,7 @@ use crate::simulation::relocations;
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x7769_746e_6573_732e;
 pub(super) const TOPIC: &str = "witnessed";
-const RECORD_BYTES: usize = 30 << 10;
+pub(super) const RECORD_BYTES: usize = 30 << 10;
 const MIB: u64 = 1 << 20;
 /// The steady load: this many records in each second.
 const RECORDS_PER_S: u64 = 12;
