@@ -11,7 +11,8 @@ use plimsoll_advice::status::status_of;
 use plimsoll_advice::volume::{STALE_MS, Volume, volumes_of};
 use plimsoll_advice::words::span;
 use plimsoll_client::{
-    AdminError, AlertState, AlertStatus, Client, ClusterStatusResponse, ListAlertsResponse, Reason, SpuStatus,
+    AdminError, AlertState, AlertStatus, Client, ClusterStatusResponse, ListAlertsResponse, Reason, SpuState,
+    SpuStatus,
 };
 use plimsoll_host::Host;
 use plimsoll_proto::numbers::millis;
@@ -104,8 +105,11 @@ impl Look {
 
     /// True if the figures of a volume say nothing about its present state.
     pub(crate) fn is_old(&self, volume: &Volume) -> bool {
-        let is_current =
-            self.trouble.is_none() && self.figures.as_ref().is_some_and(|figures| figures.is_led());
+        let is_current = self.trouble.is_none()
+            && self
+                .figures
+                .as_ref()
+                .is_some_and(|figures| figures.is_led() && !figures.is_offline(volume.spu));
         !is_current || volume.level.is_none() || volume.heartbeat_age_ms.is_none_or(|ms| ms > STALE_MS)
     }
 }
@@ -149,6 +153,11 @@ impl Figures {
 
     pub(crate) fn is_led(&self) -> bool {
         is_led(&self.status)
+    }
+
+    fn is_offline(&self, spu: u32) -> bool {
+        let mut nodes = self.status.spus.iter().filter_map(|node| node.info.as_ref());
+        nodes.any(|info| info.spu_id == spu && info.state() == SpuState::Offline)
     }
 
     /// Leaves out the alert that always fires.

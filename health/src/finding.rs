@@ -225,6 +225,9 @@ impl Occurrence {
         let way_out = if way_out.ends_with(':') { format!("{way_out} {next}") } else { way_out };
         let mut places = self.places;
         places.push(self.subject.clone());
+        // A member such as "orders/3" concerns its topic.
+        let of_partition = name.split_once('/').filter(|_| self.subject == Subject::Cluster);
+        let topic = topic.or(of_partition.map(|(topic, _)| topic));
         places.extend(topic.map(|topic| Subject::Topic(topic.to_owned())));
         Case { name, detail, way_out, since_ms, subject: self.subject, places, owner, next }
     }

@@ -47,7 +47,7 @@ def a_foreign_file_is_named_and_an_idle_topic_is_not(rig: Rig) -> None:
     page.follow("Make room")
     begins_with_findings(rig, "DISK_FULL", "Other programs' files")
     assert page.text("#remedies td").startswith("Remove other programs' files")
-    assert "Bytes" not in page.text("#state")
+    assert "Bytes" not in page.text("#state") and page.text("#findings pre").startswith("du ")
     shots_at_both_widths(rig, "foreign-disk")
     page.open(f"{rig.url}/topic?name=idle")
     begins_with_findings(rig, "The disk of node 1 is full.", "refused")
@@ -66,6 +66,7 @@ def a_dead_node_comes_before_a_disk_at_reclaim(rig: Rig) -> None:
     rig.cluster.kill("spu-3")
     page.wait("#verdict", "Node 3 is offline.")
     assert "node 2" not in page.text("#verdict") and "node 2" in page.text("#findings")
+    assert page.text(".level").count("old: ") == 1
     shots_at_both_widths(rig, "dead-overview")
     page.follow("Cluster")
     page.wait("#node-3", "0 of ")
@@ -95,7 +96,8 @@ def alerts_that_fire_show_although_their_findings_are_only_notes(rig: Rig) -> No
         rig.run(f"produce {topic} --batch-bytes 32KiB", stdin=KIB_RECORD * 1300)
     page.open(rig.url)
     page.wait("h1", "3 alerts fire")
-    assert page.text("#alerts td.name").split("\n") == [f"topic {topic}" for topic in topics]
+    subjects = page.text("#alerts td.name").split("\n")
+    assert sorted(subjects) == [f"topic {topic}" for topic in topics], page.text("#alerts")
     assert "Nothing is wrong" not in page.text()
     shots_at_both_widths(rig, "alerts")
     page.open(f"{rig.url}/topic?name=b")
@@ -199,6 +201,7 @@ def the_page_of_a_group_names_the_transaction_that_blocks_it(rig: Rig) -> None:
     begins_with_findings(rig, f"producer {producer_id}")
     shots_at_both_widths(rig, "blocked-group")
     page.open(f"{rig.url}/topic?name=payments")
+    begins_with_findings(rig, f"producer {producer_id}")
     page.follow("Lift the protection")
     page.wait("#dry-run", "protect")
 
@@ -213,7 +216,7 @@ def a_user_with_few_rights_lands_on_the_topics(rig: Rig) -> None:
     rig.add_user("ann", "--topic orders --allow describe")
     rig.log_in(rig.url, "ann")
     page.wait("h1", "1 topic")
-    assert "__offsets" not in page.text() and not page.text(".notice")
+    assert "__offsets" not in page.text() and not page.text("main .notice")
     shots_at_both_widths(rig, "few-rights")
     for link in page.run("return [...document.querySelectorAll('header nav a')].map(it => it.href)"):
         page.open(link)

@@ -40,8 +40,9 @@ fn one(incident: &Incident<'_>, now_ms: u64) -> Markup {
             }
             p { strong { (line(&finding.title)) } " " (line(&finding.effect)) }
             p.cause { (prose(&finding.cause)) }
-            @match finding.way_out.strip_suffix(&finding.next) {
-                Some(step) => { p { (prose(step)) } pre.command { (block(&finding.next)) } },
+            // A way out ends with a full stop, or with a colon and a command.
+            @match finding.way_out.rsplit_once(": ").filter(|_| !finding.way_out.ends_with('.')) {
+                Some((step, command)) => { p { (prose(step)) ":" } pre.command { (block(command)) } },
                 None => p { (prose(&finding.way_out)) },
             }
             @if !others.is_empty() || !incident.consequences.is_empty() {

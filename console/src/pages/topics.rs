@@ -117,7 +117,13 @@ pub(crate) async fn one(visit: Visit, Query(asked): Query<Asked>) -> Response {
 }
 
 async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
-    let (stock, name) = (visit.session.stock().await, asked.name.as_str());
+    let name = asked.name.as_str();
+    let mut stock = visit.session.stock().await;
+    // The topic is newer than the last answer.
+    if stock.topic(name).is_none() && visit.session.client.topic_id(name).is_some() {
+        visit.session.forget();
+        stock = visit.session.stock().await;
+    }
     let (topic, info) = stock
         .topic(name)
         .zip(stock.image.topic_by_name(name))

@@ -119,7 +119,7 @@ async fn page(visit: &Visit, asked: &VolumeQuery) -> Answer<Page> {
 }
 
 fn state(figures: &Figures, volume: &Volume, is_old: bool) -> Markup {
-    let coming = if is_old { &[][..] } else { figures.coming(volume) };
+    let coming = if is_old || volume.level == Some("read-only") { &[][..] } else { figures.coming(volume) };
     let known = |bytes: Option<u64>| {
         html! {
             @match bytes.filter(|_| volume.level.is_some()) { Some(bytes) => (size(bytes)), None => (UNKNOWN), }
