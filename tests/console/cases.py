@@ -69,7 +69,7 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
     page.wait(".cause", "clicks")
     page.wait("#totals", "MiB/s")
     page.wait("#findings", "DISK_NEARFULL")
-    page.look(1200, 1040)
+    page.look(1200, 1120)
     rig.shot("filling")
     # The node delays the producer more and more, so another program takes the rest.
     page.wait(".level", "throttle")
