@@ -36,8 +36,8 @@ impl RoomLimit {
 
 pub(crate) fn lag_cells(lag: &Lag, limit: RoomLimit) -> Markup {
     html! {
-        td { (count(lag.unread_records)) }
-        td { (span(lag.lag_ms)) }
+        td { (lag.unread().worded(count)) }
+        td { @if lag.is_partial { "at least " } (span(lag.lag_ms)) }
         td {
             @if lag.expires_in_ms == Some(0) { (tag(Tone::Bad, "now")) } @else { (expiry(lag.expires_in_ms, limit)) }
             @if lag.next_to_go { " " (tag(Tone::Warn, "first to be deleted")) }

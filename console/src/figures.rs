@@ -6,7 +6,7 @@ use std::time::Duration;
 use plimsoll_advice::events::{Event, Names};
 use plimsoll_advice::forecast::{Coming, Forecast, forecast};
 use plimsoll_advice::health::{self, Code, Examined, Finding};
-use plimsoll_advice::lags::Lag;
+use plimsoll_advice::lags::Lags;
 use plimsoll_advice::status::status_of;
 use plimsoll_advice::volume::{STALE_MS, Volume, volumes_of};
 use plimsoll_advice::words::span;
@@ -47,9 +47,7 @@ pub(crate) struct Figures {
     forecast: Forecast,
     /// The newest first.
     pub(crate) events: Vec<Event>,
-    pub(crate) lags: Vec<Lag>,
-    /// Unread records that the nodes have deleted since they started, by group.
-    pub(crate) deleted_unread: std::collections::BTreeMap<String, u64>,
+    pub(crate) lags: Lags,
     pub(crate) alerts: Option<ListAlertsResponse>,
     /// Bytes per second in and out, since the figures before.
     pub(crate) traffic: Option<(u64, u64)>,
@@ -136,19 +134,7 @@ impl Figures {
         let traffic =
             recent.and_then(|before| traffic(&before.status, &status, at.saturating_sub(before.at)));
         let (findings, forecast) = (looked.findings, forecast(&status));
-        Self {
-            at,
-            status,
-            findings,
-            volumes,
-            volumes_at,
-            forecast,
-            events,
-            lags: lags.each,
-            deleted_unread: lags.deleted_unread,
-            alerts,
-            traffic,
-        }
+        Self { at, status, findings, volumes, volumes_at, forecast, events, lags, alerts, traffic }
     }
 
     pub(crate) fn is_led(&self) -> bool {

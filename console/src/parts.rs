@@ -91,11 +91,6 @@ pub(crate) fn first_rows(
     }
 }
 
-/// The lag of a group, as far as it is known.
-pub(crate) fn unread(group: &plimsoll_advice::groups::Described) -> String {
-    format!("{}{}", if group.partitions_unknown > 0 { "at least " } else { "" }, count(group.lag))
-}
-
 /// A text field with its label.
 pub(crate) fn field(label: &str, name: &str, value: &str, hint: &str) -> Markup {
     html! {

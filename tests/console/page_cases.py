@@ -55,6 +55,23 @@ def a_foreign_file_is_named_and_an_idle_topic_is_not(rig: Rig) -> None:
 
 
 @case
+def the_pages_of_a_refused_topic_and_of_its_disk_name_the_writer(rig: Rig) -> None:
+    page = rig.browser
+    rig.disk(rig.dir / "spu-1", 128)
+    rig.start()
+    rig.run("topic create orders clicks")
+    rig.feed("orders", "order", 1000, 5)
+    rig.feed("clicks", "x" * 4095, 32_000, 2000)
+    for url in (f"{rig.url}/topic?name=clicks", rig.volume_page(1)):
+        page.open(url)
+        begins_with_findings(rig, "TOPIC_FILLS_DISK", "clicks", "127.0.0.1")
+    page.wait("#size-clicks", "refused")
+    shots_at_both_widths(rig, "flood-disk")
+    page.open(f"{rig.url}/topic?name=orders")
+    assert "TOPIC_FILLS_DISK" not in page.text()
+
+
+@case
 def a_dead_node_comes_before_a_disk_at_reclaim(rig: Rig) -> None:
     page, disk = rig.browser, rig.dir / "spu-2"
     rig.disk(disk, 256)

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use plimsoll_advice::groups::{Described, Read, unserved};
 use plimsoll_advice::health;
 use plimsoll_advice::jobs::Jobs;
-use plimsoll_advice::lags::Lag;
+use plimsoll_advice::lags::{Lag, Unread};
 use plimsoll_advice::timeline::Subject;
 use plimsoll_advice::words::span;
 use plimsoll_client::{GroupInfo, Operation};
@@ -20,7 +20,7 @@ use super::{Asked, findings};
 use crate::expiry::{LAG_COLUMNS, RoomLimit, lag_cells};
 use crate::layout::{Page, Section};
 use crate::links;
-use crate::parts::{Tone, UNKNOWN, field, figure, paged, table, tag, unread, warning};
+use crate::parts::{Tone, UNKNOWN, field, figure, paged, table, tag, warning};
 use crate::session::Answer;
 use crate::text::{count, counted, line};
 use crate::visit::Visit;
@@ -30,20 +30,7 @@ const ASKED_MAX: usize = 20;
 
 /// Empty for a user who may not describe the cluster.
 fn lags(visit: &Visit) -> &[Lag] {
-    visit.figures().map_or(&[], |figures| &figures.lags)
-}
-
-/// The lag of each group in all its topics: the sum of the records, and the worst of the times.
-fn summed(lags: &[Lag]) -> BTreeMap<&str, Lag> {
-    let mut sums: BTreeMap<&str, Lag> = BTreeMap::new();
-    for lag in lags {
-        let sum = sums.entry(&lag.group).or_default();
-        sum.unread_records = sum.unread_records.saturating_add(lag.unread_records);
-        sum.lag_ms = sum.lag_ms.max(lag.lag_ms);
-        sum.expires_in_ms = sum.expires_in_ms.into_iter().chain(lag.expires_in_ms).min();
-        sum.next_to_go |= lag.next_to_go;
-    }
-    sums
+    visit.figures().map_or(&[], |figures| &figures.lags.each)
 }
 
 /// The limit that comes soonest among the topics in which a group is behind.
@@ -61,29 +48,34 @@ pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
     })
 }
 
-/// The nodes count lags from committed offsets. This asks for the lags of the first groups that have none.
-async fn lags_without_commits(visit: &Visit, groups: &[&GroupInfo]) -> BTreeMap<String, String> {
+/// Asks the first groups for which the nodes tell no lag: a queue that has stored nothing, or any group if the user may not
+/// describe the cluster.
+async fn asked_one_by_one(visit: &Visit, groups: &[&GroupInfo]) -> BTreeMap<String, Unread> {
+    let uncounted = groups.iter().filter(|group| group.offsets == 0 || visit.figures().is_err());
     let mut asked = Vec::new();
-    for group in groups.iter().filter(|group| group.offsets == 0).take(ASKED_MAX) {
+    for group in uncounted.take(ASKED_MAX) {
         asked.push(visit.session.group(&group.group));
     }
     let answers = futures::future::join_all(asked).await;
     answers
         .iter()
         .flat_map(|answer| answer.iter())
-        .map(|group| (group.group.clone(), unread(group)))
+        .map(|group| (group.group.clone(), group.unread()))
         .collect()
 }
 
 async fn list_page(visit: &Visit, groups: &[GroupInfo], asked: &Asked) -> Page {
-    let (lags, search) = (summed(lags(visit)), asked.search.trim().to_lowercase());
+    let search = asked.search.trim().to_lowercase();
     let mut groups: Vec<&GroupInfo> =
         groups.iter().filter(|it| it.group.to_lowercase().contains(&search)).collect();
-    groups.sort_by_key(|it| Reverse(lags.get(it.group.as_str()).map(|lag| lag.lag_ms)));
+    // The worst lag of a group comes last here, and stays.
+    let worst_ms: BTreeMap<&str, u64> =
+        lags(visit).iter().rev().map(|lag| (lag.group.as_str(), lag.lag_ms)).collect();
+    groups.sort_by_key(|it| Reverse(worst_ms.get(it.group.as_str())));
     let (shown, pages) = paged(&groups, &asked.page, |page| {
         links::to("/groups", &[("search", &asked.search), ("page", page)])
     });
-    let uncommitted = lags_without_commits(visit, shown).await;
+    let described = asked_one_by_one(visit, shown).await;
     let body = html! {
         h1 { (counted(groups.len(), "consumer group")) }
         form.row id="search" role="search" { (field("Name contains", "search", &asked.search, "")) button { "Search" } }
@@ -93,11 +85,13 @@ async fn list_page(visit: &Visit, groups: &[GroupInfo], asked: &Asked) -> Page {
                 tr id={ "group-" (links::encoded(&group.group)) } {
                     td.name { a href=(links::group(&group.group)) { (line(&group.group)) } @if group.is_queue { " " (tag(Tone::Plain, "queue")) } }
                     td { (group.members) }
-                    @match (lags.get(group.group.as_str()), uncommitted.get(&group.group)) {
-                        (Some(lag), _) => (lag_cells(lag, room_limit(visit, &group.group))),
-                        (None, Some(unread)) => { td { (unread) } td { (UNKNOWN) } td { (UNKNOWN) } },
-                        (None, None) if visit.figures().is_ok() && group.offsets > 0 => td.dim colspan="3" { "no lag reported" },
-                        (None, None) => td.dim colspan="3" { "open the group for its lag" },
+                    @let counted = visit.figures().ok().map(|figures| figures.lags.of_group(&group.group));
+                    @match (counted, described.get(&group.group)) {
+                        (Some(lag), _) if lag.unread_records > 0 => (lag_cells(&lag, room_limit(visit, &group.group))),
+                        (_, Some(unread)) => { td { (unread.worded(count)) } td { (UNKNOWN) } td { (UNKNOWN) } },
+                        (Some(lag), None) if lag.is_partial => { td { (lag.unread()) } td { (UNKNOWN) } td { (UNKNOWN) } },
+                        (Some(_), None) if group.offsets > 0 => td.dim colspan="3" { "no lag reported" },
+                        (_, None) => td.dim colspan="3" { "open the group for its lag" },
                     }
                     td {
                         @if group.committed_ms == 0 { "never" } @else { (span(visit.now_ms().saturating_sub(group.committed_ms))) " ago" }
@@ -124,7 +118,8 @@ fn page(visit: &Visit, group: &Described, past: &Past, asked: &Asked) -> Page {
     let (shown, pages) =
         paged(&group.offsets, &asked.page, |page| links::to("/group", &[("name", name), ("page", page)]));
     // The offsets no longer show a loss after the group has gone on, and the nodes forget it when they restart.
-    let counted_by_nodes = visit.figures().ok().and_then(|figures| figures.deleted_unread.get(name).copied());
+    let counted_by_nodes =
+        visit.figures().ok().and_then(|figures| figures.lags.deleted_unread.get(name).copied());
     let lost = group.deleted_unread.max(counted_by_nodes.unwrap_or(0));
     let may_reset = group.members.is_empty() && visit.may(Operation::Group, Resource::Group(name));
     let body = html! {
@@ -142,7 +137,7 @@ fn page(visit: &Visit, group: &Described, past: &Past, asked: &Asked) -> Page {
         (findings::about(visit, &[health::Subject::Group(name.to_owned())]))
         @if lost > 0 { p.notice.bad id="deleted" { "The group has lost " (counted(lost, "record")) " to deletions before it could read them." } }
         dl.card.figures id="sizes" {
-            (figure(if group.is_queue { "Backlog" } else { "Unread records" }, unread(group)))
+            (figure(if group.is_queue { "Backlog" } else { "Unread records" }, group.unread().worded(count)))
             @if group.letters_waiting > 0 { (figure("Dead letters that wait", group.letters_waiting)) }
             (figure("Members", group.members.len()))
             (figure("Coordinator", format!("node {}", group.coordinator)))

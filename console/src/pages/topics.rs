@@ -22,8 +22,7 @@ use super::{Asked, findings};
 use crate::layout::{Page, Section};
 use crate::links;
 use crate::parts::{
-    Tone, UNKNOWN, choice, field, figure, first_rows, listed, meter, paged, rate, size, table, tag, unread,
-    warning,
+    Tone, UNKNOWN, choice, field, figure, first_rows, listed, meter, paged, rate, size, table, tag, warning,
 };
 use crate::problem::Problem;
 use crate::session::Answer;
@@ -230,7 +229,7 @@ fn consumers(groups: &[Described]) -> Markup {
             tr id={ "consumer-" (links::encoded(&group.group)) } {
                 td.name { a href=(links::group(&group.group)) { (line(&group.group)) } }
                 td { (group.members.len()) }
-                td { (unread(group)) }
+                td { (group.unread().worded(count)) }
             }
         }
     });

@@ -265,7 +265,7 @@ fn fillers(visit: &Visit, stock: &Stock, topics: &[Taken]) -> Markup {
 /// Groups that lose records, or hold back a trim, when room is made here.
 fn readers(figures: &Figures, topics: &[Taken], image: &MetadataImage) -> Markup {
     let is_here = |name: &str| topics.iter().any(|topic| topic.topic == name);
-    let lags: Vec<_> = figures.lags.iter().filter(|lag| is_here(&lag.topic)).take(SHOWN).collect();
+    let lags: Vec<_> = figures.lags.each.iter().filter(|lag| is_here(&lag.topic)).take(SHOWN).collect();
     html! {
         @if !lags.is_empty() {
             section id="readers" {
