@@ -121,6 +121,11 @@ fn page(visit: &Visit, group: &Described, past: &Past, asked: &Asked) -> Page {
     let counted_by_nodes =
         visit.figures().ok().and_then(|figures| figures.lags.deleted_unread.get(name).copied());
     let lost = group.deleted_unread.max(counted_by_nodes.unwrap_or(0));
+    // A fault of a topic, such as an open transaction, may be the reason why the group is behind there.
+    let behind = group.offsets.iter().filter(|read| read.lag != Some(0));
+    let mut places = vec![health::Subject::Group(name.to_owned())];
+    places.extend(behind.map(|read| health::Subject::Topic(read.topic.clone())));
+    places.dedup();
     let may_reset = group.members.is_empty() && visit.may(Operation::Group, Resource::Group(name));
     let body = html! {
         div.spread id="title" {
@@ -134,7 +139,7 @@ fn page(visit: &Visit, group: &Described, past: &Past, asked: &Asked) -> Page {
                 }
             }
         }
-        (findings::about(visit, &[health::Subject::Group(name.to_owned())]))
+        (findings::about(visit, &places))
         @if lost > 0 { p.notice.bad id="deleted" { "The group has lost " (counted(lost, "record")) " to deletions before it could read them." } }
         dl.card.figures id="sizes" {
             (figure(if group.is_queue { "Backlog" } else { "Unread records" }, group.unread().worded(count)))
@@ -197,7 +202,7 @@ fn members(group: &Described) -> Markup {
                 td.name { (line(&member.name)) }
                 td.name { (line(&member.member)) }
                 td { (member.partitions.len()) }
-                td { @if member.rebalancing { (tag(Tone::Warn, "rebalancing")) } @else { (tag(Tone::Good, "stable")) } }
+                td { @if member.rebalancing || group.keeps_rebalancing { (tag(Tone::Warn, "rebalancing")) } @else { (tag(Tone::Good, "stable")) } }
                 td { (span(member.heartbeat_age_ms)) " ago" }
             }
         }
