@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use plimsoll_client::{Client, PartitionTrim, TrimTo};
+use plimsoll_client::{Client, Offset, PartitionId, PartitionTrim, TrimTo};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::access::Resource;
@@ -98,7 +98,7 @@ impl TopicTrim {
             Records::Before(Place::Latest) => TrimTo::All,
             Records::Before(Place::Offset(offset)) => TrimTo::Offset(offset),
             Records::Before(place @ (Place::Earliest | Place::At(_) | Place::Ago(_))) => {
-                place.time_ms(now_ms).map_or(TrimTo::Offset(plimsoll_client::Offset::ZERO), TrimTo::Time)
+                place.time_ms(now_ms).map_or(TrimTo::Offset(Offset::ZERO), TrimTo::Time)
             }
         }
     }
@@ -110,23 +110,31 @@ impl PlannedTrim {
         Ok(crate::allowed(client, Operation::Delete, Resource::Topic(&self.trimmed.topic)).await?)
     }
 
-    /// Goes on with the other partitions after an error, because their disks may need the room.
     pub async fn make(&self, client: &Client) -> Result<(), PlanError> {
-        let admin = client.admin();
         // An earlier attempt may have deleted the records on the leader alone.
         let wanted = self.partitions.iter().filter(|trim| trim.before.get() > 0);
-        let deletions: Vec<_> =
-            wanted.map(|trim| admin.delete_records(trim.partition, trim.before)).collect();
-        let results: Vec<_> = stream::iter(deletions).buffered(AT_ONCE).collect().await;
-        let done = results.iter().filter(|result| result.is_ok()).count();
-        let all = results.len();
-        match results.into_iter().find_map(Result::err) {
-            None => Ok(()),
-            Some(error) if done == 0 => Err(error.into()),
-            Some(error) => Err(PlanError::Partly(format!(
-                "trimmed only {done} of {all} partitions of topic {}: {error}",
-                self.trimmed.topic
-            ))),
+        let starts = wanted.map(|trim| (trim.partition, trim.before)).collect();
+        delete_before(client, starts, &format!("topic {}", self.trimmed.topic)).await
+    }
+}
+
+/// Goes on with the other partitions after an error, because their disks may need the room. The error names their `owner`.
+pub async fn delete_before(
+    client: &Client,
+    starts: Vec<(PartitionId, Offset)>,
+    owner: &str,
+) -> Result<(), PlanError> {
+    let admin = client.admin();
+    let deletions: Vec<_> =
+        starts.into_iter().map(|(partition, before)| admin.delete_records(partition, before)).collect();
+    let results: Vec<_> = stream::iter(deletions).buffered(AT_ONCE).collect().await;
+    let done = results.iter().filter(|result| result.is_ok()).count();
+    let all = results.len();
+    match results.into_iter().find_map(Result::err) {
+        None => Ok(()),
+        Some(error) if done == 0 => Err(error.into()),
+        Some(error) => {
+            Err(PlanError::Partly(format!("trimmed only {done} of {all} partitions of {owner}: {error}")))
         }
     }
 }

@@ -246,13 +246,15 @@ fn a_confirmation_makes_the_change_of_its_dry_run_once_or_not_at_all() {
         browser.get(refused).has(400, &["is reserved for an internal topic"]);
     }
     browser.get("/done?id=1").has(404, &[]);
-    browser.get("/change/reset?group=billing&to=2999-01-01").has(200, &["in the future", "at their end"]);
+    browser
+        .get("/change/reset?group=billing&to=2999-01-01")
+        .has(200, &["in the future", "with no record of that time"]);
     must(&cluster, "topic alter orders --protection on");
     eventually(|| (browser.get(trim).status == 400).then_some(()).ok_or("not protected".to_owned()));
 }
 
 #[test]
-fn a_reclaim_frees_no_more_than_its_dry_run_although_the_disk_has_filled_since() {
+fn a_reclaim_deletes_the_records_of_its_dry_run_although_the_disk_has_filled_since() {
     let (cluster, browser) = with_orders("console-reclaim", "127.0.0.1:0");
     must(
         &cluster,
@@ -270,8 +272,10 @@ fn a_reclaim_frees_no_more_than_its_dry_run_although_the_disk_has_filled_since()
     });
     write();
     let done = browser.submit(&reclaim, &dry_run.token());
-    let deleted = records(done.has(200, &[]), "Began to delete ");
-    assert!((1..=records(&dry_run, "This would delete ")).contains(&deleted), "{dry_run:?} {done:?}");
+    let shown = records(&dry_run, "This would delete ");
+    assert_eq!(records(done.has(200, &[]), "Began to delete "), shown);
+    let (_, left, _) = cluster.ask(&["consume", "clicks", "--from", "earliest", "--until-end"]);
+    assert_eq!(u64::try_from(left.lines().count()).unwrap(), 2000 - shown);
 }
 
 #[test]

@@ -9,10 +9,12 @@ use plimsoll_advice::events::utc;
 use plimsoll_advice::place::Place;
 use plimsoll_advice::reclaim::{self, committed_for};
 use plimsoll_advice::reset::{self, NewOffset, Wanted};
-use plimsoll_advice::trim::{Records, TopicTrim};
+use plimsoll_advice::trim::{Records, TopicTrim, delete_before};
 use plimsoll_advice::typed::Typed;
 use plimsoll_advice::{ChangeSummary, create, duty, given, groups, limits, loss, moves, settings};
-use plimsoll_client::{AlterTopicRequest, Client, SpuDuty, SpuId, TopicConfig};
+use plimsoll_client::{
+    AlterTopicRequest, Client, Offset, PartitionId, SpuDuty, SpuId, TopicConfig, TopicId, TopicInfo,
+};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::settings::{Kind as SettingKind, new_config};
@@ -270,38 +272,36 @@ async fn reclaim(client: Client, host: Host, fields: &Fields) -> Answer<Plan> {
     let mut warnings = reclaim_warnings(&planned);
     warnings
         .extend(committed.is_none().then(|| "It is not known which groups would lose records.".to_owned()));
-    let plan = Plan::new(command, summary_of_reclaim(&planned), async move {
-        let (node, id) = (client.node(volume.spu), &volume.volume_id);
-        // The node plans again. If the disk has filled since, the same target would delete more.
-        let wanted = target.saturating_sub(shown.free_bytes).min(shown.bytes);
-        let target = target.min(node.plan_reclaim(id.clone(), 0).await?.free_bytes.saturating_add(wanted));
-        if goes_further(&node.plan_reclaim(id.clone(), target).await?, &shown) {
-            return Err(Problem::overtaken("The disk"));
-        }
-        let answer = node.reclaim(id.clone(), target).await?;
-        Ok(summary_of_reclaim(&reclaim::Plan::new(&volume, answer, &client.metadata(), None)))
-    });
-    Ok(Plan { warnings, ..plan })
-}
-
-/// True if a reclaim gives up records for room that the shown one keeps. Expired records go in any case.
-fn goes_further(now: &PlanReclaimResponse, shown: &PlanReclaimResponse) -> bool {
-    let was_shown = |log: &ReclaimOfLog| {
-        let mut same =
-            shown.logs.iter().filter(|it| it.topic_id == log.topic_id && it.partition == log.partition);
-        same.any(|it| it.log_start_after >= log.log_start_after)
-    };
-    now.logs.iter().any(|log| log.reason() == ReclaimReason::Pressure && !was_shown(log))
-}
-
-fn summary_of_reclaim(plan: &reclaim::Plan) -> ChangeSummary {
-    let what = plan.deletes();
-    ChangeSummary {
+    let (trims, image) = (trims_of(&shown), client.metadata());
+    if trims.iter().any(|(it, _)| image.topics.get(&it.topic_id).is_some_and(TopicInfo::is_mirrored)) {
+        return Err(Problem::wrong(format!("The console can't trim a mirrored topic. Run `{command}`.")));
+    }
+    let what = planned.deletes();
+    let told = ChangeSummary {
         would: format!("delete {what}"),
         done: format!("began to delete {what}"),
         deletes: None,
         undo: Vec::new(),
-    }
+    };
+    let plan = Plan::new(command, told.clone(), async move {
+        let (node, id) = (client.node(volume.spu), volume.volume_id);
+        // The node would choose other records if the disk has filled since. So it gets no target that needs a trim.
+        let needs_trim = !trims_of(&node.plan_reclaim(id.clone(), target).await?).is_empty();
+        node.reclaim(id, if needs_trim { 0 } else { target }).await?;
+        delete_before(&client, trims, "this disk").await?;
+        Ok(told)
+    });
+    Ok(Plan { warnings, ..plan })
+}
+
+/// The new starts of the logs that lose unexpired records.
+fn trims_of(plan: &PlanReclaimResponse) -> Vec<(PartitionId, Offset)> {
+    let start = |log: &ReclaimOfLog| {
+        let partition =
+            PartitionId { topic_id: TopicId::from_slice(&log.topic_id).ok()?, index: log.partition };
+        Some((partition, Offset::new(log.log_start_after).ok()?))
+    };
+    plan.logs.iter().filter(|log| log.reason() == ReclaimReason::Pressure).filter_map(start).collect()
 }
 
 fn reclaim_warnings(plan: &reclaim::Plan) -> Vec<String> {
