@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_proto::ids::{PartitionId, ProducerId};
 
-/// What a batch waits for.
+/// The reason for which a batch waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitReason {
     /// The coordinator of its transaction must verify it.
