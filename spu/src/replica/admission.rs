@@ -224,7 +224,7 @@ mod tests {
             (ReplicaRoom::Stopped, 0, Duration::ZERO, Wait(Log)),
             (ReplicaRoom::Stopped, 0, DELAY_MAX, Refuse(TopicRefusedBy(SpuId(2)))),
         ] {
-            let mut leader = leader(&[1, 2], 2);
+            let mut leader = leader(&[1, 2, 3], 2);
             leader.on_room(SpuId(2), room);
             assert_eq!(
                 BatchFacts { uncommitted_bytes, now, ..usual(&leader) }.admission(),
