@@ -100,7 +100,8 @@ def of_kafka(
     def settings(node: int, port: int) -> dict[str, object]:
         # The controller keeps its files off the disk of its broker, as ours does.
         ours: dict[str, object] = {"metadata.log.dir": folder / f"metadata-{node}"}
-        ours |= {"log.segment.delete.delay.ms": 0, "file.delete.delay.ms": 0}
+        # Deleted topics must free their space soon. With 0, the scheduler of Kafka spins.
+        ours |= {"log.segment.delete.delay.ms": 1000, "file.delete.delay.ms": 1000}
         ours |= {
             f"{name}.replication.factor": nodes for name in ("offsets.topic", "share.coordinator.state.topic")
         }
