@@ -8,7 +8,7 @@
 //!
 //! ```text
 //!   module       type                            owns
-//!   logs         LocalLogs                       the volume; of each log its role, its doubts and its uploaded end
+//!   logs         LocalLogs, LocalLog             the volume; of each log its role, its doubts and its uploaded end
 //!   accounts     RoomAccounts                    sizes, floods, unread records, holds, spilling
 //!   backup       CopiedLogs, Refills             logs with a copy in the back-up, and their downloads
 //!   shortened    ShortenedLogs                   logs that came back shorter
@@ -146,7 +146,7 @@ impl Worker {
             let (deadline, takes_produce) =
                 (self.next_deadline(now), self.appends.takes_more(&self.logs, now));
             let asking = (&mut self.leaders, self.appends.verifier());
-            let wake = self.inbox.wait(&self.logs.context.clock, asking, deadline, takes_produce).await;
+            let wake = self.inbox.wait(&self.logs.context().clock, asking, deadline, takes_produce).await;
             if matches!(wake, Wake::Abandoned) {
                 return;
             }
@@ -164,7 +164,7 @@ impl Worker {
         let upkeep = now + if self.publisher.level() > DiskLevel::Normal { TICK } else { IDLE_TURN };
         let parts = [
             self.appends.next_deadline(&self.logs, now),
-            self.acks.next_deadline(&self.logs.replicas),
+            self.acks.next_deadline(self.logs.replicas()),
             self.reads.next_deadline(),
         ];
         parts.into_iter().flatten().fold(upkeep, Duration::min).max(now)
@@ -203,7 +203,8 @@ impl Worker {
             Wake::Work(work) => return self.take_work(work),
             Wake::Sample => self.take_sample(),
             Wake::Proposal(answer) => {
-                on_proposal(&mut self.logs.replicas, answer, self.logs.context.clock.now())
+                let now = self.logs.now();
+                on_proposal(self.logs.split().2, answer, now);
             }
             Wake::Verified(answer) => self.appends.on_verified(&self.logs, *answer),
             Wake::Routes | Wake::Time | Wake::Abandoned => {}
@@ -232,7 +233,7 @@ impl Worker {
             }
             Work::ListOffsets { job, reply } => drop(reply.send(list_offsets(logs, &job))),
             Work::EpochEnd { partition, epoch, reply } => {
-                let end = logs.volume.epoch_end(&partition, epoch).map(|(_, end)| end);
+                let end = logs.volume().epoch_end(&partition, epoch).map(|(_, end)| end);
                 drop(reply.send(doubts::check_end(logs, &partition).map(|()| end)));
             }
             Work::DeleteRecords { partition, to, reply } => {
@@ -259,7 +260,8 @@ impl Worker {
             Work::Lacking { reply } => drop(reply.send(repairs.lacking(logs))),
             Work::RepairAnswer { lacking, found, reply } => self.on_found(lacking, found, reply),
             Work::ReadCopy { partition, from, bytes_max, reply } => {
-                drop(reply.send(read_copy(&mut logs.volume, logs.context.spu(), &partition, from, bytes_max)))
+                let (context, volume, _) = logs.split();
+                drop(reply.send(read_copy(volume, context.spu(), &partition, from, bytes_max)))
             }
             Work::UploadState { partition, reply } => drop(reply.send(uploads::state_of(logs, &partition))),
             Work::ReadUpload { partition, offsets, reply } => {
@@ -272,8 +274,8 @@ impl Worker {
             Work::Scrub(request) => self.scrubbing.on_request(logs, repairs, request),
             Work::Order(order) => on_order(logs, accounts, &mut self.scrubbing, order),
             Work::RunAnnounced { nonce, reply } => {
-                logs.volume.run_notes().announced(nonce);
-                logs.doubts.before_registration(logs.context.incarnation());
+                logs.volume_mut().run_notes().announced(nonce);
+                logs.before_registration();
                 // The registration reports the nonces that the directory knows, and the present state of its replicas.
                 self.publish_all();
                 return self.take_work(Work::RunStored { reply });
@@ -286,15 +288,15 @@ impl Worker {
                 let _ = reply.send(());
             }
             Work::RunAccepted { nonce } => {
-                logs.volume.run_notes().loss_told();
-                logs.volume.run_notes().accepted(nonce);
-                logs.doubts.note_old_directory(&logs.context, &logs.volume, &logs.replicas);
+                logs.volume_mut().run_notes().loss_told();
+                logs.volume_mut().run_notes().accepted(nonce);
+                logs.note_old_directory();
                 // The upkeep writes into the directory that the cluster knows it.
                 self.tick(self.logs.now());
             }
             Work::JobDone(done) => {
                 self.jobs.ended(logs.now());
-                logs.volume.job_done(*done);
+                logs.volume_mut().job_done(*done);
                 logs.check_failed();
             }
             Work::Stop { reply } => return Some(reply),
@@ -305,10 +307,10 @@ impl Worker {
     fn on_found(&mut self, lacking: Lacking, found: RepairAnswer, reply: oneshot::Sender<()>) {
         let partition = lacking.partition;
         // The next result of an exclusive job must be that of this repair.
-        self.logs.volume.take_back(&partition);
+        self.logs.volume_mut().take_back(&partition);
         self.finish_jobs();
         self.repairs.on_found(&mut self.logs, lacking, found, reply);
-        self.reads.serve(&mut self.logs, &partition);
+        self.logs.local(&partition).iter_mut().for_each(|local| self.reads.serve(local));
     }
 
     /// Ends a turn: syncs, answers, does the upkeep that is due, and publishes the state.
@@ -325,24 +327,24 @@ impl Worker {
         let logs = &mut self.logs;
         self.offsets.tick(logs, &mut self.acks, now);
         settle_dirty(logs, &mut self.reads);
-        for partition in logs.volume.watchlist().take_changed() {
+        for partition in logs.volume_mut().watchlist().take_changed() {
             self.accounts.note(logs, partition);
-            self.followers.review(&logs.replicas, partition);
-            update_followers(&logs.volume, &mut logs.replicas, partition);
+            self.followers.review(logs.replicas(), partition);
+            logs.local(&partition).iter_mut().for_each(update_followers);
             self.reads.subscribers.tell(logs, partition);
         }
         self.followers.answer_fetchers(logs, &self.accounts);
-        self.acks.answer_late(&mut logs.replicas, now);
+        self.acks.answer_late(logs.split().2, now);
         self.reads.answer_late(logs, now);
-        self.handovers.advance(&mut logs.replicas, now);
+        self.handovers.advance(logs.split().2, now);
         if now >= self.tick_at {
             self.tick(now);
         }
-        self.jobs.hand_out(self.logs.volume.take_jobs(), self.logs.now());
+        self.jobs.hand_out(self.logs.volume_mut().take_jobs(), self.logs.now());
         if self.publisher.is_due(&self.logs, now) {
             self.publish(now);
         }
-        let LocalLogs { context, volume, .. } = &self.logs;
+        let (context, volume, _) = self.logs.split();
         if !self.jobs.are_stuck(context.clock.now()) {
             // A sync for which producers wait is part of their path, on whichever thread it runs.
             context.activity.mark(volume.flushes_since().unwrap_or_else(|| context.clock.now()));
@@ -352,7 +354,8 @@ impl Worker {
     /// Does the upkeep, and retries failed work.
     fn tick(&mut self, now: Duration) {
         let Self { logs, accounts, .. } = self;
-        accounts.kept.tick(&logs.context, &mut logs.volume, &mut logs.replicas, now);
+        let (context, volume, replicas) = logs.split();
+        accounts.kept.tick(context, volume, replicas, now);
         self.shares.tick(logs, accounts, now);
         self.uploads.tick(logs, &mut self.copied, &mut accounts.spill, now);
         self.refills.tick(logs, now);
@@ -361,44 +364,40 @@ impl Worker {
         if let Some(rebuilt) = self.rebuilding.try_rebuild(&mut self.logs, !self.jobs.are_idle(), now) {
             self.begin_again(&rebuilt);
         }
-        self.rebuilding.register_again(&self.logs.context, now);
-        if self.retry.is_due(self.logs.replicas.len(), now) {
+        self.rebuilding.register_again(self.logs.context(), now);
+        if self.retry.is_due(self.logs.replicas().len(), now) {
             self.reconcile();
         }
-        let watched: Vec<PartitionId> = self.logs.volume.watchlist().partitions().collect();
+        let watched: Vec<PartitionId> = self.logs.volume_mut().watchlist().partitions().collect();
         let pause = TICK_PER_REPLICA.saturating_mul(saturate::<u32>(watched.len()));
         self.tick_at = now + pause.clamp(TICK, TICK_MAX);
-        watched.iter().for_each(|partition| self.followers.review(&self.logs.replicas, *partition));
+        watched.iter().for_each(|partition| self.followers.review(self.logs.replicas(), *partition));
         self.repairs.find_unreported(&self.logs, &watched);
         self.leaders.tick(&mut self.logs, &watched, now);
         self.appends.verifier().tick(&self.logs);
-        review_reports(
-            &self.logs.context.image(),
-            &mut self.logs.volume,
-            &mut self.logs.replicas,
-            &watched,
-            now,
-        );
+        let (context, volume, replicas) = self.logs.split();
+        review_reports(&context.image(), volume, replicas, &watched, now);
         self.accounts.tick(&mut self.logs, now);
         // The watchlist does not note commits of offsets.
-        for (store, _) in self.logs.volume.offsets_rooms() {
+        for (store, _) in self.logs.volume().offsets_rooms() {
             self.reads.subscribers.tell(&self.logs, store);
         }
     }
 
     /// Goes on with the requests that waited for jobs.
     fn finish_jobs(&mut self) {
-        for finished in self.logs.volume.take_finished() {
+        for finished in self.logs.volume_mut().take_finished() {
             match finished {
                 Finished::NotSynced(partition) if !self.logs.sync(&partition) => {}
                 Finished::Synced(partition) | Finished::NotSynced(partition) => self.flushed(&partition),
                 Finished::Read(partition) => {
-                    self.logs.replicas.entry(partition).and_modify(|it| it.waiting_followers.wake(partition));
-                    self.reads.serve(&mut self.logs, &partition);
-                    find_oldest_of(&mut self.logs, partition);
+                    let Some(local) = &mut self.logs.local(&partition) else { continue };
+                    local.replica_mut().waiting_followers.wake(partition);
+                    self.reads.serve(local);
+                    find_oldest_of(local);
                 }
                 Finished::Created => {
-                    let created = self.logs.due.take_creations();
+                    let created = self.logs.due_mut().take_creations();
                     self.reconcile_with(|reconcile, image| reconcile.create_more(image, created));
                     self.appends.release_held(&mut self.logs, &mut self.accounts, &mut self.acks);
                 }
@@ -411,42 +410,48 @@ impl Worker {
         }
     }
 
-    /// Called when the durable end of a log has moved, some time after [`LocalLogs::flush`].
+    /// Called when the durable end of a log has moved, some time after [`LocalLog::flush`](logs::LocalLog::flush).
     fn flushed(&mut self, partition: &PartitionId) {
-        settle(&mut self.logs, &mut self.reads, partition);
-        if self.logs.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Follows(_))) {
-            doubts::end(&mut self.logs, partition);
-            self.logs.context.shared.followers_synced.send_replace(());
+        let Some(local) = &mut self.logs.local(partition) else { return };
+        settle(local, &mut self.reads);
+        if matches!(local.replica().role, Role::Follows(_)) {
+            local.end_doubts();
+            local.context().shared.followers_synced.send_replace(());
         }
     }
 
     /// Takes the result of a job that has changed a log.
     fn on_changed(&mut self, partition: &PartitionId, result: Result<(), AppendError>) {
-        let logs = &mut self.logs;
-        logs.due.report();
-        if self.repairs.is_repairing(partition) {
-            self.repairs.on_repaired(logs, result);
-            self.reads.serve(logs, partition);
+        self.logs.due_mut().report();
+        let for_leader = if self.repairs.is_repairing(partition) {
+            self.repairs.on_repaired(&mut self.logs, result);
+            None
         } else {
-            on_changed(logs, partition, result);
+            Some(result)
+        };
+        let Some(local) = &mut self.logs.local(partition) else { return };
+        match for_leader {
+            Some(result) => on_changed(local, result),
+            None => self.reads.serve(local),
         }
-        if logs.volume.damaged(partition).next().is_some() {
-            self.repairs.add(logs, *partition, false);
+        if local.volume().damaged(partition).next().is_some() {
+            self.repairs.add(local, *partition, false);
         }
-        check_surplus(logs, partition);
+        check_surplus(local);
     }
 
     /// Goes on with a log that a job has given back.
     fn go_on_with(&mut self, partition: PartitionId) {
         // Another job may have borrowed the log before the worker saw the end of a change.
-        if let Some(replica) = self.logs.replicas.get_mut(&partition) {
-            replica.is_end_unknown &= self.logs.volume.is_lent(&partition);
+        if let Some(mut local) = self.logs.local(&partition) {
+            local.replica_mut().is_end_unknown &= local.volume().is_lent(&partition);
         }
         self.flushed(&partition);
-        find_oldest_of(&mut self.logs, partition);
-        if self.logs.replicas.get(&partition).is_some_and(|replica| !matches!(replica.role, Role::Leads(_))) {
+        self.logs.local(&partition).iter_mut().for_each(find_oldest_of);
+        if self.logs.replicas().get(&partition).is_some_and(|replica| !matches!(replica.role, Role::Leads(_)))
+        {
             // The fetch in flight asks for no records of this log.
-            self.logs.context.shared.wake_fetchers();
+            self.logs.context().shared.wake_fetchers();
         }
         if self.retry.is_unfinished() {
             self.reconcile_with(|reconcile, image| reconcile.go_on_with(image, &partition));
@@ -456,7 +461,7 @@ impl Worker {
     /// Applies new metadata, if possible only to the replicas that it changes.
     fn follow_routes(&mut self) {
         let image = self.inbox.routes.borrow_and_update().image.clone();
-        let is_same_run = self.reconciled_as == self.logs.context.incarnation();
+        let is_same_run = self.reconciled_as == self.logs.context().incarnation();
         match changed_partitions(&self.image, &image).filter(|_| is_same_run) {
             Some(changed) => {
                 self.image = image;
@@ -469,11 +474,11 @@ impl Worker {
     /// Applies the latest metadata to all replicas.
     fn reconcile(&mut self) {
         self.image = self.inbox.routes.borrow_and_update().image.clone();
-        self.reconciled_as = self.logs.context.incarnation();
+        self.reconciled_as = self.logs.context().incarnation();
         // A running job still creates its log, even if this metadata no longer wants it.
-        for partition in self.logs.due.take_creations() {
-            if self.logs.volume.is_being_created(&partition) {
-                self.logs.due.await_creation(partition);
+        for partition in self.logs.due_mut().take_creations() {
+            if self.logs.volume().is_being_created(&partition) {
+                self.logs.due_mut().await_creation(partition);
             }
         }
         self.reconcile_with(|reconcile, image| reconcile.run(image));
@@ -482,7 +487,7 @@ impl Worker {
     fn reconcile_with(&mut self, work: impl FnOnce(Reconcile<'_>, &MetadataImage)) {
         let Self { logs, accounts, copied, refills, shortened, reads, repairs, shares, retry, image, .. } =
             self;
-        if image.version.0 > 0 && !self.rebuilding.awaits_registration(logs.context.incarnation()) {
+        if image.version.0 > 0 && !self.rebuilding.awaits_registration(logs.context().incarnation()) {
             work(
                 Reconcile { logs, accounts, copied, refills, shortened, reads, repairs, shares, retry },
                 image,
@@ -520,10 +525,10 @@ impl Worker {
         self.logs.begin_again();
         self.accounts.adopt_all(&mut self.logs);
         self.logs.check_failed();
-        self.logs.doubts.opened_again(&self.logs.volume, found);
+        self.logs.opened_again(found);
         self.repairs.after_open(&self.logs, &found.damaged);
         tracing::info!(
-            volume = %self.logs.context.place.path, replicas = self.logs.replicas.len(), torn_tails = found.cut.len(),
+            volume = %self.logs.context().place.path, replicas = self.logs.replicas().len(), torn_tails = found.cut.len(),
             damaged = found.damaged.len(), "the node opened a failed volume again, with its synced records"
         );
         // The registration reports the present state of the replicas.
@@ -531,7 +536,7 @@ impl Worker {
     }
 
     fn step_down_all(&mut self, why: &v1::ErrorDetail) {
-        let partitions: Vec<PartitionId> = self.logs.replicas.keys().copied().collect();
+        let partitions: Vec<PartitionId> = self.logs.replicas().keys().copied().collect();
         for partition in partitions {
             step_down(&mut self.logs, &mut self.reads, &partition, why);
         }
@@ -547,9 +552,6 @@ impl Worker {
             self.appends.refuse(&mut self.logs, &mut self.accounts, &mut self.acks, queued, why.clone());
         }
         self.step_down_all(&why);
-        let LocalLogs { context, volume, .. } = self.logs;
-        if let Err(error) = volume.close(context.cluster_ms()) {
-            tracing::warn!(volume = %context.place.path, %error, "the node could not close the volume properly; the next start checks it");
-        }
+        self.logs.close();
     }
 }

@@ -45,28 +45,28 @@ impl Postponed {
 /// Begins the job that a request needs, if there is none yet.
 fn must_wait(logs: &mut LocalLogs, work: &Work) -> bool {
     match work {
-        Work::Fetch { job, .. } => logs.due.is_being_created(&job.partition),
+        Work::Fetch { job, .. } => logs.due().is_being_created(&job.partition),
         Work::ListOffsets { job, .. } => {
-            logs.due.is_being_created(&job.partition)
-                || job.timestamp_ms.is_some_and(|time| logs.volume.search_soon(&job.partition, time))
+            logs.due().is_being_created(&job.partition)
+                || job.timestamp_ms.is_some_and(|time| logs.volume_mut().search_soon(&job.partition, time))
         }
         Work::ReadCopy { partition, from, bytes_max, .. } => {
-            logs.volume.read_soon(partition, *from, *bytes_max)
+            logs.volume_mut().read_soon(partition, *from, *bytes_max)
         }
         Work::ReadUpload { partition, offsets, .. } => {
-            logs.volume.read_soon(partition, offsets.start, plimsoll_tier::BLOCK_BYTES)
+            logs.volume_mut().read_soon(partition, offsets.start, plimsoll_tier::BLOCK_BYTES)
         }
         Work::Marker(MarkerWork { partition, .. }) => {
-            let (now, wall_ms) = (logs.now(), logs.context.cluster_ms());
+            let (now, wall_ms) = (logs.now(), logs.context().cluster_ms());
             is_with_job(logs, partition)
                 || logs.leader(partition).is_some_and(|leader| leader.holds_batches(now))
                 || (logs.leader(partition).is_some()
-                    && logs.volume.prepare_soon(partition, Marker::BYTES, now, wall_ms))
+                    && logs.volume_mut().prepare_soon(partition, Marker::BYTES, now, wall_ms))
         }
-        Work::EpochEnd { partition, .. } => logs.volume.is_lent(partition),
-        Work::RepairAnswer { lacking, .. } => logs.volume.is_lent(&lacking.partition),
-        Work::RunStored { .. } => logs.volume.is_saving_runs(),
-        Work::Scrub(ScrubRequest::Bad { partition, .. }) => logs.volume.is_lent(partition),
+        Work::EpochEnd { partition, .. } => logs.volume().is_lent(partition),
+        Work::RepairAnswer { lacking, .. } => logs.volume().is_lent(&lacking.partition),
+        Work::RunStored { .. } => logs.volume().is_saving_runs(),
+        Work::Scrub(ScrubRequest::Bad { partition, .. }) => logs.volume().is_lent(partition),
         _ => false,
     }
 }

@@ -18,7 +18,7 @@ use super::logs::LocalLogs;
 use super::logs::context::Context;
 use super::logs::doubts::may_take_over;
 use super::logs::remote;
-use super::logs::replica::{Replica, Role, log_settings};
+use super::logs::replica::{Role, log_settings};
 use super::records::acks::{committed, step_down};
 use super::records::reads::Reads;
 use super::repair::Repairs;
@@ -26,7 +26,6 @@ use super::replication::term::term;
 use super::shortened::ShortenedLogs;
 use super::topic_limits::Shares;
 use crate::replica::{Completeness, Follower, Leader, LogEnds, MayLead};
-use crate::runtime::meter::survey::Tracked;
 use crate::runtime::refusal;
 use crate::runtime::request::ControlRequest;
 use crate::runtime::shared::Shared;
@@ -125,29 +124,27 @@ pub(crate) struct Reconcile<'a> {
 impl Reconcile<'_> {
     /// Applies the metadata.
     pub(crate) fn run(mut self, image: &MetadataImage) {
-        let desired = desired(&self.logs.context, image);
+        let desired = desired(self.logs.context(), image);
         self.retry.unfinished = false;
         self.retry.uncreated.clear();
         self.follow_feature_level(image);
         self.delete_unwanted(image, &desired);
-        self.logs.unopened.retain(|partition, _| desired.contains_key(partition));
         self.shares.assign(desired.values().map(|wanted| (wanted.partition, &wanted.config)));
         self.accounts.kept.assign(desired.values().map(|wanted| (wanted.partition, &wanted.config)));
-        self.logs.tiered.assign(desired.values().map(|wanted| (wanted.partition, &wanted.config)));
+        self.logs.tiered_mut().assign(desired.values().map(|wanted| (wanted.partition, &wanted.config)));
         self.copied.assign(image, desired.values().map(|wanted| (wanted.partition, &wanted.config)));
-        let LocalLogs { doubts, replicas, volume, .. } = &mut *self.logs;
-        doubts.retain(|it| desired.contains_key(it) || replicas.contains_key(it) || volume.log(it).is_some());
+        self.logs.retain_wanted(|partition| desired.contains_key(partition));
         let ends = self.logs.now() + CREATING_MAX;
         for wanted in desired.values() {
-            if self.logs.volume.log(&wanted.partition).is_none() && self.logs.now() > ends {
+            if self.logs.volume().log(&wanted.partition).is_none() && self.logs.now() > ends {
                 // Go on with the next upkeep.
                 (self.retry.unfinished, self.retry.retried_at) = (true, Duration::ZERO);
             } else {
                 self.apply(image, wanted);
             }
         }
-        let context = &self.logs.context;
-        if self.logs.doubts.need_registration(image, context.spu()) {
+        let context = self.logs.context();
+        if self.logs.doubts().need_registration(image, context.spu()) {
             self.retry.unfinished = true;
             if let Some(incarnation) = context.incarnation() {
                 // If the queue is full, the worker asks again later.
@@ -160,12 +157,12 @@ impl Reconcile<'_> {
     /// Applies metadata in which only these partitions have changed. A pass over all follows with the next retry.
     pub(crate) fn run_for(mut self, image: &MetadataImage, changed: &[PartitionId]) {
         for partition in changed {
-            if let Some(wanted) = Desired::find(&self.logs.context, image, partition) {
+            if let Some(wanted) = Desired::find(self.logs.context(), image, partition) {
                 self.apply(image, &wanted);
             }
         }
         self.retry.unfinished = true;
-        self.logs.context.shared.wake_fetchers();
+        self.logs.context().shared.wake_fetchers();
     }
 
     /// Goes on after jobs have `created` replicas. `image` must be the one that was applied last.
@@ -179,7 +176,7 @@ impl Reconcile<'_> {
         let count = CREATED_AT_ONCE.min(self.retry.uncreated.len());
         let next: Vec<_> = self.retry.uncreated.drain(..count).collect();
         for partition in created.into_iter().chain(next.iter().copied()) {
-            if let Some(wanted) = Desired::find(&self.logs.context, image, &partition) {
+            if let Some(wanted) = Desired::find(self.logs.context(), image, &partition) {
                 self.apply(image, &wanted);
             } else {
                 // It was taken away meanwhile. The next pass deletes it.
@@ -187,14 +184,14 @@ impl Reconcile<'_> {
             }
         }
         // Without a job, nothing would call this again.
-        let has_job = next.iter().any(|partition| self.logs.volume.is_being_created(partition));
+        let has_job = next.iter().any(|partition| self.logs.volume().is_being_created(partition));
         self.retry.unfinished |= !has_job && !self.retry.uncreated.is_empty();
-        self.logs.context.shared.wake_fetchers();
+        self.logs.context().shared.wake_fetchers();
     }
 
     /// Goes on with a replica that a job has given back. `image` must be the one that was applied last.
     pub(crate) fn go_on_with(mut self, image: &MetadataImage, partition: &PartitionId) {
-        match Desired::find(&self.logs.context, image, partition) {
+        match Desired::find(self.logs.context(), image, partition) {
             Some(wanted) => self.apply(image, &wanted),
             None => self.run(image),
         }
@@ -208,23 +205,23 @@ impl Reconcile<'_> {
 
     /// Stores the feature level of the cluster in the directory, which may then use the formats of that level.
     fn follow_feature_level(&mut self, image: &MetadataImage) {
-        if self.logs.volume.feature_level() >= image.feature_level {
+        if self.logs.volume().feature_level() >= image.feature_level {
             return;
         }
         if self.is_registered_for(image)
-            && let Err(error) = self.logs.volume.raise_feature_level(image.feature_level)
+            && let Err(error) = self.logs.volume_mut().raise_feature_level(image.feature_level)
         {
             self.logs
-                .context
+                .context()
                 .report_disk_error("the node can't note the feature level in its data directory", &error);
             self.logs.check_failed();
         }
-        self.retry.unfinished |= self.logs.volume.feature_level() < image.feature_level;
+        self.retry.unfinished |= self.logs.volume().feature_level() < image.feature_level;
     }
 
     /// Returns whether the metadata is at least as new as the registration of this run.
     fn is_registered_for(&self, image: &MetadataImage) -> bool {
-        self.logs.context.incarnation().is_some_and(|incarnation| image.version.0 >= incarnation.0)
+        self.logs.context().incarnation().is_some_and(|incarnation| image.version.0 >= incarnation.0)
     }
 
     /// Deletes replicas that an applied entry has taken away from this volume.
@@ -238,7 +235,7 @@ impl Reconcile<'_> {
         }
         // Only an open log can be deleted.
         let ends = self.logs.now() + CREATING_MAX;
-        for partition in self.logs.volume.unread_partitions() {
+        for partition in self.logs.volume().unread_partitions() {
             if desired.contains_key(&partition) {
                 continue;
             }
@@ -250,7 +247,7 @@ impl Reconcile<'_> {
         }
         let unwanted: Vec<PartitionId> = self
             .logs
-            .volume
+            .volume()
             .partitions()
             .into_iter()
             .filter(|partition| !desired.contains_key(partition))
@@ -263,35 +260,33 @@ impl Reconcile<'_> {
                 kept += 1;
                 continue;
             }
-            if self.logs.volume.is_locked(&partition) {
+            if self.logs.volume().is_locked(&partition) {
                 self.retry.unfinished = true;
                 continue;
             }
-            self.logs.replicas.remove(&partition);
+            self.logs.remove(&partition);
             self.accounts.note(self.logs, partition);
-            self.logs.due.report();
-            self.logs.doubts.forget(&mut self.logs.volume, &partition);
             self.repairs.forget(&partition);
-            match self.logs.volume.delete_partition(&partition) {
+            match self.logs.volume_mut().delete_partition(&partition) {
                 Ok(bytes) => {
                     (deleted, freed) = (deleted + 1, freed.saturating_add(bytes));
                     tracing::debug!(%partition, bytes, "the node deleted a replica");
                 }
                 Err(error) => {
                     self.retry.unfinished = true;
-                    self.logs.context.report_disk_error("the node can't delete a replica", &error);
+                    self.logs.context().report_disk_error("the node can't delete a replica", &error);
                     self.logs.check_failed();
                 }
             }
         }
         if deleted > 0 {
-            tracing::info!(volume = %self.logs.context.place.path, replicas = deleted, bytes = freed, "the node deleted replicas");
+            tracing::info!(volume = %self.logs.context().place.path, replicas = deleted, bytes = freed, "the node deleted replicas");
         }
         if kept > 0 {
             let text = format!(
                 "the metadata does not mention {kept} replicas on this volume; the node keeps their files"
             );
-            self.logs.context.report(self.logs.context.place.path.clone(), "unknown replicas", &text);
+            self.logs.context().report(self.logs.context().place.path.clone(), "unknown replicas", &text);
         }
     }
 
@@ -300,7 +295,7 @@ impl Reconcile<'_> {
     fn was_taken_away(&self, image: &MetadataImage, partition: &PartitionId) -> bool {
         match image.topics.get(&partition.topic_id) {
             Some(_) => image.partition(partition).is_some_and(|info| {
-                let seen = self.logs.volume.log(partition).and_then(|log| log.last_epoch);
+                let seen = self.logs.volume().log(partition).and_then(|log| log.last_epoch);
                 seen.is_none_or(|epoch| epoch <= LeaderEpoch(info.leader_epoch))
             }),
             None => image.deleted.contains(&partition.topic_id),
@@ -319,11 +314,17 @@ impl Reconcile<'_> {
         let arrival = wanted.arrival;
         let stops_before_reclaim = arrival != v1::Arrival::None && !may_trim_for(image, partition);
         let settings = LogSettings { stops_before_reclaim, ..self.shares.limited(*partition, settings) };
-        let capacity_bytes = self.logs.volume.level().capacity_bytes;
-        let fault = self.logs.context.shared.remote.fault_kind();
-        let settings =
-            self.logs.tiered.with_tiering(image, partition, &wanted.config, capacity_bytes, fault, settings);
-        if self.logs.volume.log(partition).is_none() {
+        let capacity_bytes = self.logs.volume().level().capacity_bytes;
+        let fault = self.logs.context().shared.remote.fault_kind();
+        let settings = self.logs.tiered_mut().with_tiering(
+            image,
+            partition,
+            &wanted.config,
+            capacity_bytes,
+            fault,
+            settings,
+        );
+        if self.logs.volume().log(partition).is_none() {
             if !self.is_registered_for(image) {
                 // First the registration must report that this node has no copy. Otherwise the controllers
                 // could take an empty copy for a complete one.
@@ -334,19 +335,19 @@ impl Reconcile<'_> {
                 return false;
             }
         }
-        if self.logs.volume.log(partition).is_none() {
-            let me = self.logs.context.spu().0;
+        if self.logs.volume().log(partition).is_none() {
+            let me = self.logs.context().spu().0;
             // In its first leader epoch, a partition has no older records that this copy could lack.
             let first_epoch = info.remote.as_ref().map_or(0, |log| log.recovered_epoch).max(1);
             let may_lack = info.leader_epoch > first_epoch
                 && (info.in_sync.contains(&me) || info.eligible.contains(&me));
             if may_lack && wanted.arrival != v1::Arrival::Future {
-                self.logs.doubts.tell(partition, Completeness::on_emptied);
+                self.logs.tell_doubts(partition, Completeness::on_emptied);
             }
-            match self.logs.volume.create(*partition, settings.clone(), now) {
+            match self.logs.volume_mut().create(*partition, settings.clone(), now) {
                 Ok(Progress::InJob) => {
-                    if self.logs.volume.is_being_created(partition) {
-                        self.logs.due.await_creation(*partition);
+                    if self.logs.volume().is_being_created(partition) {
+                        self.logs.due_mut().await_creation(*partition);
                     } else {
                         self.retry.uncreated.push_back(*partition);
                     }
@@ -363,30 +364,26 @@ impl Reconcile<'_> {
                 }
             }
         }
-        self.logs.unopened.remove(partition);
-        let known = self.logs.replicas.get(partition).map(|replica| &replica.settings);
-        if known != Some(&settings) {
+        let is_changed =
+            self.logs.replicas().get(partition).is_none_or(|replica| replica.settings != settings);
+        let mut local = self.logs.ensure(*partition, &settings);
+        if is_changed {
             if settings.flush == FlushPolicy::Ack {
                 // From now on only synced records count. So sync the records that are already there.
-                self.logs.due.settle(*partition);
+                local.settle_soon();
             }
-            self.logs.volume.configure(partition, settings.clone());
-            self.logs.replicas.entry(*partition).and_modify(|replica| replica.kept = None);
+            local.volume_mut().configure(partition, settings.clone());
+            let replica = local.replica_mut();
+            replica.kept = None;
+            replica.settings = settings;
         }
-        let damaged = self.logs.volume.is_offset_store(partition)
-            && self.logs.volume.log(partition).is_some_and(|log| log.damaged);
-        let tracked = || Tracked::new(self.logs.context.shared.meter.topics.of(partition.topic_id));
-        let new = || {
-            self.logs.doubts.tell(partition, Completeness::on_created);
-            Replica::new(settings.clone(), tracked())
-        };
-        let replica = self.logs.replicas.entry(*partition).or_insert_with(new);
-        replica.settings = settings;
-        replica.arrival = arrival;
+        local.replica_mut().arrival = arrival;
+        let damaged = local.volume().is_offset_store(partition)
+            && local.volume().log(partition).is_some_and(|log| log.damaged);
         // The registration must tell of a power loss. Without it, the controllers take a shorter log for an old copy.
-        let is_told = self.logs.context.incarnation().is_some();
-        if replica.flush_ack() && wanted.always_synced && !damaged && is_told {
-            self.logs.doubts.was_synced(&mut self.logs.volume, partition);
+        let is_told = local.context().incarnation().is_some();
+        if local.replica().flush_ack() && wanted.always_synced && !damaged && is_told {
+            local.was_synced();
         }
         true
     }
@@ -395,7 +392,7 @@ impl Reconcile<'_> {
     /// tries later. Does nothing if no log is left to open.
     fn open_late(&mut self, partition: &PartitionId) -> bool {
         let now = self.logs.now();
-        match self.logs.volume.open_unread(partition, now) {
+        match self.logs.volume_mut().open_unread(partition, now) {
             Ok(None) => true,
             Ok(Some(found)) => {
                 self.take_late(partition, &found);
@@ -418,20 +415,22 @@ impl Reconcile<'_> {
             AppendError::Temporary(error) => error.to_string(),
             other => other.to_string(),
         };
-        self.logs.context.report(partition.to_string(), what, &why);
-        self.logs.unopened.insert(*partition, why);
+        self.logs.context().report(partition.to_string(), what, &why);
+        self.logs.note_unopened(*partition, why);
     }
 
     /// Takes a replica as the start of the node would have done.
     fn take_late(&mut self, partition: &PartitionId, found: &OpenReport) {
         self.logs.adopt(*partition);
         self.accounts.note(self.logs, *partition);
-        self.logs.due.report();
-        self.logs.doubts.opened_late(&self.logs.context.image(), &self.logs.volume, partition, found);
+        self.logs.due_mut().report();
+        self.logs.opened_late(partition, found);
         if !found.damaged.is_empty() {
             self.repairs.add(self.logs, *partition, false);
         }
-        self.logs.context.tell(partition, "the node opened a replica that it could not open when it started");
+        self.logs
+            .context()
+            .tell(partition, "the node opened a replica that it could not open when it started");
     }
 
     fn follow_metadata(&mut self, image: &MetadataImage, wanted: &Desired<'_>) {
@@ -439,20 +438,21 @@ impl Reconcile<'_> {
         let info = wanted.info;
         let epoch = LeaderEpoch(info.leader_epoch);
         let now = self.logs.now();
-        let (me, incarnation) = (self.logs.context.spu(), self.logs.context.incarnation());
-        self.logs.doubts.note_old_directory(&self.logs.context, &self.logs.volume, &self.logs.replicas);
-        let may_lead = self.logs.doubts.tell(&partition, |own| own.may_lead(me, incarnation, info, now));
+        let (me, incarnation) = (self.logs.context().spu(), self.logs.context().incarnation());
+        self.logs.note_old_directory();
+        let may_lead = self.logs.tell_doubts(&partition, |own| own.may_lead(me, incarnation, info, now));
         self.retry.unfinished |= may_lead == MayLead::NotYet;
         let (may_take_over, has_failed) =
             (may_take_over(self.logs, image, &partition), self.logs.has_failed());
-        let Some(replica) = self.logs.replicas.get_mut(&partition) else { return };
+        let Some(local) = &mut self.logs.local(&partition) else { return };
+        let (_, volume, replica) = local.split();
         if epoch < replica.epoch {
             return;
         }
         if std::mem::replace(&mut replica.partition_epoch, info.partition_epoch) != info.partition_epoch {
             // A follower reads the next answer in the light of the new in-sync set.
             replica.kept = None;
-            self.logs.volume.watchlist().note_change(partition);
+            volume.watchlist().note_change(partition);
         }
         let follows = info.leader != 0 && (info.leader != me.0 || wanted.arrival == v1::Arrival::Future);
         // Only one incarnation leads in an epoch. After a restart, the node waits for a new epoch.
@@ -469,14 +469,15 @@ impl Reconcile<'_> {
                 let term = term(image, info, &wanted.config, me, flush_ack);
                 if *leader.term() != term {
                     leader.on_term(term, now);
-                    if leader.syncs() {
-                        // The leader may have become the only member, also for the records that it has already.
-                        self.logs.due.settle(partition);
-                    }
+                    let syncs = leader.syncs();
                     // The leader may need new reports, for example from a follower that has left the in-sync set.
                     replica.waiting_followers.wake(partition);
-                    self.logs.volume.watchlist().watch(partition);
-                    committed(self.logs, self.reads, &partition);
+                    volume.watchlist().watch(partition);
+                    if syncs {
+                        // The leader may have become the only member, also for the records that it has already.
+                        local.settle_soon();
+                    }
+                    committed(local, self.reads);
                 }
             }
             (Role::Follows(follower), false)
@@ -493,7 +494,8 @@ impl Reconcile<'_> {
             }
             (_, false) => {
                 step_down(self.logs, self.reads, &partition, &not_leader());
-                let Some(replica) = self.logs.replicas.get_mut(&partition) else { return };
+                let Some(mut local) = self.logs.local(&partition) else { return };
+                let replica = local.replica_mut();
                 replica.epoch = epoch;
                 replica.fetch_not_before = now;
                 if follows {
@@ -506,60 +508,61 @@ impl Reconcile<'_> {
 
     fn lead(&mut self, image: &MetadataImage, wanted: &Desired<'_>, epoch: LeaderEpoch) {
         let partition = wanted.partition;
-        if self.logs.volume.is_lent(&partition) {
+        let Some(local) = &mut self.logs.local(&partition) else { return };
+        if local.volume().is_lent(&partition) {
             // A truncation for the former leader may still move the end of the log.
             self.retry.unfinished = true;
             return;
         }
-        if is_recovering(image) && !self.logs.volume.is_offset_store(&partition) {
+        if is_recovering(image) && !local.volume().is_offset_store(&partition) {
             self.retry.unfinished = true;
             return;
         }
-        if self.copied.lack(self.logs, &partition, wanted.info).is_some() {
+        if self.copied.lack(local, &partition, wanted.info).is_some() {
             if !self.copied.is_refilled(&partition, epoch) {
-                self.logs
-                    .context
+                local
+                    .context()
                     .tell(&partition, "the replica takes records from the back-up before it leads");
             }
             self.copied.await_refill(partition, epoch);
-            self.refills.add(partition, self.logs.context.clock.now());
+            self.refills.add(partition, local.context().clock.now());
             self.retry.unfinished = true;
             return;
         }
-        if let Some(change) = remote::change_before_leading(self.logs, &partition, wanted.info) {
-            self.logs
-                .context
+        if let Some(change) = remote::change_before_leading(local, &partition, wanted.info) {
+            local
+                .context()
                 .tell(&partition, "the replica restarts its log behind the records in the object store");
-            self.logs.due.report();
-            if let Err(error) = self.logs.change(&partition, change) {
-                self.logs.context.report_disk_error("the replica can't restart its log", &error);
-                self.logs.check_failed();
+            local.report_soon();
+            if let Err(error) = local.change(change) {
+                local.context().report_disk_error("the replica can't restart its log", &error);
+                local.check_failed();
             }
             self.retry.unfinished = true;
             return;
         }
-        let now = self.logs.now();
-        let Some(log) = self.logs.volume.log(&partition) else { return };
+        let now = local.now();
+        let Some(log) = local.volume().log(&partition) else { return };
         if log.last_epoch.is_some_and(|last| last > epoch) {
-            self.logs.context.report(
+            local.context().report(
                 partition.to_string(),
                 "the replica can't lead",
                 "the log has a later leader epoch than the metadata",
             );
             return;
         }
-        self.shortened.on_lead(self.logs, partition, wanted.info);
-        if let Err(error) = self.logs.volume.note_epoch(&partition, epoch, log.log_end) {
+        self.shortened.on_lead(local, partition, wanted.info);
+        if let Err(error) = local.volume_mut().note_epoch(&partition, epoch, log.log_end) {
             // The replica can lead without this entry, because the first batch also carries the epoch. If the
             // disk is at fault, the appends will fail.
             tracing::debug!(%partition, %error, "the replica could not store its leader epoch");
         }
-        let me = self.logs.context.spu();
-        let awaits_sync = self.logs.awaits_sync(&partition);
-        let Some(replica) = self.logs.replicas.get_mut(&partition) else { return };
+        let me = local.context().spu();
+        let awaits_sync = local.awaits_sync(&partition);
+        let is_unproven = local.doubts().of(&partition).is_unproven();
+        let replica = local.replica_mut();
         let term = term(image, wanted.info, &wanted.config, me, replica.flush_ack());
         let ends = LogEnds { log_end: log.log_end, durable_end: log.durable_end, awaits_sync };
-        let is_unproven = self.logs.doubts.of(&partition).is_unproven();
         let mut leader =
             Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(is_unproven);
         // A former leader may have answered a deletion up to here.
@@ -567,12 +570,12 @@ impl Reconcile<'_> {
         replica.epoch = epoch;
         replica.role = Role::Leads(Box::new(leader));
         tracing::debug!(%partition, %epoch, log_end = %log.log_end, "the replica leads now");
-        if self.logs.counts_only_synced(&partition) {
+        if local.counts_only_synced(&partition) {
             // Only synced records count. So sync the records that this leader took over.
-            self.logs.due.settle(partition);
+            local.settle_soon();
         }
-        self.logs.doubts.on_lead(&mut self.logs.volume, &partition, epoch);
-        committed(self.logs, self.reads, &partition);
+        local.on_lead(epoch);
+        committed(local, self.reads);
     }
 }
 

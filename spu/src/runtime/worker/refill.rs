@@ -31,12 +31,12 @@ pub(super) struct Refill<'a> {
 impl Refill<'_> {
     /// Uses the result of the last read, if the log needs it, and returns the next step.
     pub(super) fn run(mut self, read: Option<CopyRead>) -> RefillStep {
-        match self.logs.replicas.get(&self.partition).map(|replica| (&replica.role, replica.epoch)) {
+        match self.logs.replicas().get(&self.partition).map(|replica| (&replica.role, replica.epoch)) {
             Some((Role::Leads(_), led)) if led >= self.epoch => return RefillStep::Done,
             Some((Role::Idle, _)) if self.copied.is_refilled(&self.partition, self.epoch) => {}
             _ => return RefillStep::Wait,
         }
-        if self.logs.volume.is_lent(&self.partition) {
+        if self.logs.volume().is_lent(&self.partition) {
             return RefillStep::Again;
         }
         self.step(read).unwrap_or(RefillStep::Wait)
@@ -44,13 +44,13 @@ impl Refill<'_> {
 
     /// Each of these calls returns `None` if it can do nothing now.
     fn step(&mut self, read: Option<CopyRead>) -> Option<RefillStep> {
-        let image = self.logs.context.image();
+        let image = self.logs.context().image();
         let info = image.partition(&self.partition).filter(|info| info.leader_epoch == self.epoch.0)?;
-        let (start, log) = (info.remote.as_ref()?.start_offset(), self.logs.volume.log(&self.partition)?);
+        let (start, log) = (info.remote.as_ref()?.start_offset(), self.logs.volume().log(&self.partition)?);
         let (from, open) = match self.copied.lack(self.logs, &self.partition, info)? {
             Lack::Change(change) => return self.change(change),
             Lack::Deletion(to) => {
-                return self.logs.volume.delete_records(&self.partition, to).ok().and(None);
+                return self.logs.volume_mut().delete_records(&self.partition, to).ok().and(None);
             }
             Lack::Records(from) => (from, None),
             // Only a block with one of its batches tells that a transaction was aborted.
@@ -83,15 +83,14 @@ impl Refill<'_> {
         let (end, appended_ms) = (offset(records.next_offset), Some(records.appended_ms));
         let bytes = records.batches.len();
         if !append_copy(
-            self.logs,
+            &mut self.logs.local(&self.partition)?,
             self.accounts,
-            &self.partition,
             Copied { batches: records.batches, appended_ms },
         ) {
-            return self.logs.volume.is_lent(&self.partition).then_some(RefillStep::Again);
+            return self.logs.volume().is_lent(&self.partition).then_some(RefillStep::Again);
         }
         self.refills.downloaded(bytes);
-        self.logs.volume.set_high_watermark(&self.partition, end);
+        self.logs.volume_mut().set_high_watermark(&self.partition, end);
         Some(RefillStep::Read(end))
     }
 
@@ -106,24 +105,25 @@ impl Refill<'_> {
         let mut of_producer = records.aborted.iter().filter(|it| it.producer_id == open.producer.0);
         let is_aborted = of_producer.any(|it| (it.first_offset..=it.marker_offset).contains(&at.get()));
         let known =
-            self.logs.volume.transactions(&self.partition)?.producers().find(|it| it.id == open.producer);
+            self.logs.volume().transactions(&self.partition)?.producers().find(|it| it.id == open.producer);
         let marker = Marker {
             producer: open.producer,
             epoch: open.epoch,
             decision: if is_aborted { Decision::Abort } else { Decision::Commit },
             number: Marker::number_of(u64::from(known.and_then(|it| it.last_number).unwrap_or(0)) + 1),
         };
-        let mut batch = BytesMut::from(marker.encode(self.logs.context.cluster_ms().try_into().ok()?));
+        let mut batch = BytesMut::from(marker.encode(self.logs.context().cluster_ms().try_into().ok()?));
         stamp(&mut batch, log_end, self.epoch).ok()?;
-        append_copy(self.logs, self.accounts, &self.partition, batch.freeze().into())
+        append_copy(&mut self.logs.local(&self.partition)?, self.accounts, batch.freeze().into())
             .then_some(RefillStep::Again)
     }
 
     fn change(&mut self, change: LogChange) -> Option<RefillStep> {
-        self.logs.due.report();
-        let changed = self.logs.change(&self.partition, change);
+        let mut local = self.logs.local(&self.partition)?;
+        local.report_soon();
+        let changed = local.change(change);
         if let Err(error) = &changed {
-            self.logs.context.report_disk_error("the replica can't take the records of the back-up", error);
+            self.logs.context().report_disk_error("the replica can't take the records of the back-up", error);
             self.logs.check_failed();
         }
         changed.ok().map(|()| RefillStep::Again)

@@ -25,7 +25,7 @@ impl ShortenedLogs {
             partition: partition.index,
             log: Some(*log),
         };
-        logs.context
+        logs.context()
             .shared
             .shortened
             .lock()
@@ -38,20 +38,20 @@ impl ShortenedLogs {
 
     /// A replica begins to lead. Call it before its doubts end.
     pub(crate) fn on_lead(&mut self, logs: &LocalLogs, partition: PartitionId, info: &v1::PartitionInfo) {
-        let is_noted = !logs.volume.is_offset_store(&partition);
-        let Some(log) = logs.volume.log(&partition).filter(|_| is_noted) else { return };
+        let is_noted = !logs.volume().is_offset_store(&partition);
+        let Some(log) = logs.volume().log(&partition).filter(|_| is_noted) else { return };
         let noted_epoch = info.shortened.as_ref().map_or(0, |noted| noted.leader_epoch);
         // The leader of the lossy epoch may have ended before its report.
         let is_first_since_loss =
             info.lossy_epoch == info.leader_epoch || log.last_epoch < Some(LeaderEpoch(info.lossy_epoch));
-        let doubts = logs.doubts.of(&partition);
+        let doubts = logs.doubts().of(&partition);
         let shortened = v1::ShortenedLog {
             leader_epoch: info.leader_epoch,
             end: log.log_end.get(),
-            at_ms: logs.context.cluster_ms(),
+            at_ms: logs.context().cluster_ms(),
         };
         let is_doubted = doubts.is_unproven() || doubts.yields_lead();
-        let mut certain = logs.context.shared.shortened.lock().ignore_poison();
+        let mut certain = logs.context().shared.shortened.lock().ignore_poison();
         if info.lossy_epoch > noted_epoch && is_first_since_loss {
             certain.insert(partition, shortened);
         } else if is_doubted && info.replicas.len() == 1 {
@@ -63,13 +63,14 @@ impl ShortenedLogs {
 
     /// A doubt ends when the leader has committed a record, or when all replicas have followed it.
     pub(crate) fn tick(&mut self, logs: &LocalLogs) {
-        let mut certain = logs.context.shared.shortened.lock().ignore_poison();
+        let mut certain = logs.context().shared.shortened.lock().ignore_poison();
         if self.doubted.is_empty() && certain.is_empty() {
             return;
         }
-        let image = logs.context.image();
+        let image = logs.context().image();
         self.doubted.retain(|partition, log| {
-            let replica = logs.replicas.get(partition).filter(|replica| replica.epoch.0 == log.leader_epoch);
+            let replica =
+                logs.replicas().get(partition).filter(|replica| replica.epoch.0 == log.leader_epoch);
             let Some(Role::Leads(leader)) = replica.map(|replica| &replica.role) else { return false };
             let is_whole =
                 image.partition(partition).is_some_and(|info| info.in_sync.len() == info.replicas.len());

@@ -153,12 +153,13 @@ impl Start {
         let context = Context::new(host.clock.clone(), shared, place.clone(), self.control, self.log_budget);
         let activity = context.activity.clone();
         let mut accounts = RoomAccounts::default();
-        let mut logs = LocalLogs::new(context, volume);
-        logs.controller_bytes = self.controller_bytes;
-        logs.unopened
-            .extend(recovery.failed.iter().map(|(partition, error)| (*partition, error.to_string())));
+        let mut logs = LocalLogs::new(context, volume, self.controller_bytes);
+        recovery
+            .failed
+            .iter()
+            .for_each(|(partition, error)| logs.note_unopened(*partition, error.to_string()));
         accounts.adopt_all(&mut logs);
-        logs.doubts.after_open(&logs.volume, recovery);
+        logs.after_open(recovery);
         let mut worker = Worker {
             inbox,
             appends: Appends::default(),
@@ -179,11 +180,11 @@ impl Start {
             refills: Refills::default(),
             shortened: ShortenedLogs::default(),
             accounts,
-            image: logs.context.image(),
+            image: logs.context().image(),
             shares: Shares::default(),
             retry: Retry::new(now),
             reconciled_as: None,
-            publisher: Publisher::new(&logs.volume.facts(), now),
+            publisher: Publisher::new(&logs.volume().facts(), now),
             tick_at: Duration::ZERO,
             logs,
         };

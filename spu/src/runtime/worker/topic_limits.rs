@@ -132,22 +132,23 @@ impl Shares {
             return;
         }
         let size = |partition: &PartitionId| {
-            let leads = matches!(logs.replicas.get(partition)?.role, Role::Leads(_));
+            let leads = matches!(logs.replicas().get(partition)?.role, Role::Leads(_));
             let evicted = size_of(logs, partition).map_or(0, |remote| remote.evicted_bytes);
-            let bytes = logs.volume.log(partition)?.bytes + evicted;
+            let bytes = logs.volume().log(partition)?.bytes + evicted;
             Some(LogSize {
                 held: HeldSize { bytes, unread_bytes: accounts.kept.unread_bytes(partition).min(bytes) },
                 leads,
             })
         };
-        let exchange = &logs.context.shared.topic_sizes;
+        let exchange = &logs.context().shared.topic_sizes;
         let measured = self.measure(now, size, |topic, limit| exchange.share(topic, limit, now));
-        exchange.publish(logs.context.place.volume, measured.led, now);
+        exchange.publish(logs.context().place.volume, measured.led, now);
         accounts.usage.set_at_topic_limit(measured.reached);
         for (partition, bytes_max) in measured.changed {
-            if let Some(replica) = logs.replicas.get_mut(&partition) {
+            if let Some(mut local) = logs.local(&partition) {
+                let (_, volume, replica) = local.split();
                 replica.settings.retention_bytes_max = Some(bytes_max);
-                logs.volume.configure(&partition, replica.settings.clone());
+                volume.configure(&partition, replica.settings.clone());
             }
         }
     }

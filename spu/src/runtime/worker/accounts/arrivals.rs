@@ -28,7 +28,7 @@ pub(crate) fn fitting_batches(
     partition: &PartitionId,
     batches: Bytes,
 ) -> Option<Bytes> {
-    if logs.volume.is_offset_store(partition) {
+    if logs.volume().is_offset_store(partition) {
         return Some(batches);
     }
     if is_arriving(logs, partition) {
@@ -39,10 +39,10 @@ pub(crate) fn fitting_batches(
         return above_throttle_exit(logs, batches);
     }
     // A full volume takes only what fits into room that the log holds.
-    if logs.volume.level().level >= DiskLevel::ReadOnly {
+    if logs.volume().level().level >= DiskLevel::ReadOnly {
         return Some(batches);
     }
-    let space = space(&logs.volume);
+    let space = space(logs.volume());
     let above_last_room = space.free_bytes.saturating_sub(space.throttle.enter);
     Some(first_batches(batches, above_last_room.max(space.room() / COPY_TAKES_ONE_IN)))
 }
@@ -75,50 +75,50 @@ pub(crate) fn takes_writes(image: &MetadataImage, replica: &v1::ReplicaAssignmen
 }
 
 fn is_arriving(logs: &LocalLogs, partition: &PartitionId) -> bool {
-    logs.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None)
+    logs.replicas().get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None)
 }
 
 /// True if the volume is read-only for lack of bytes, and has enough of them again.
 fn is_about_to_recover(logs: &LocalLogs) -> bool {
-    let view = logs.volume.level();
+    let view = logs.volume().level();
     let is_by_bytes = matches!(view.disk_cause(), DiskCause::Bytes | DiskCause::Limit | DiskCause::Hold);
     view.level == DiskLevel::ReadOnly
         && is_by_bytes
-        && logs.volume.space().free_bytes() >= view.recovery_bytes
+        && logs.volume().space().free_bytes() >= view.recovery_bytes
 }
 
 fn is_out_of_sync(logs: &LocalLogs, partition: &PartitionId) -> bool {
-    let me = logs.context.place.spu;
-    logs.context.image().partition(partition).is_some_and(|info| !info.in_sync.contains(&me.0))
+    let me = logs.context().place.spu;
+    logs.context().image().partition(partition).is_some_and(|info| !info.in_sync.contains(&me.0))
 }
 
 /// The batches that leave a volume the room to recover. Otherwise a backlog would keep the volume read-only for all topics.
 fn above_throttle_exit(logs: &LocalLogs, batches: Bytes) -> Option<Bytes> {
-    let space = space(&logs.volume);
+    let space = space(logs.volume());
     batches_within(batches, space.free_bytes.saturating_sub(space.throttle.exit))
 }
 
 /// The batches that cause no pressure.
 fn above_reclaim_mark(logs: &LocalLogs, partition: &PartitionId, batches: Bytes) -> Option<Bytes> {
-    let mark = logs.volume.space().marks().bytes(DiskLevel::Reclaim);
+    let mark = logs.volume().space().marks().bytes(DiskLevel::Reclaim);
     let one_in = if is_moved_by_operator(logs, partition) {
         OPERATOR_LEAVES_ONE_IN
     } else {
         PLANNED_MOVE_LEAVES_ONE_IN
     };
     let room =
-        logs.volume.space().free_bytes().saturating_sub(mark.enter + (mark.exit - mark.enter) / one_in);
+        logs.volume().space().free_bytes().saturating_sub(mark.enter + (mark.exit - mark.enter) / one_in);
     batches_within(batches, room)
 }
 
 /// The batches that may take the volume below the reclaim mark, because pressure will then free their room. The copy waits
 /// for that halfway to the mark of throttle, so that it slows no producer.
 fn with_trims(logs: &LocalLogs, spill: &Spill, partition: &PartitionId, batches: Bytes) -> Option<Bytes> {
-    let reclaim = logs.volume.space().marks().bytes(DiskLevel::Reclaim);
-    let throttle = logs.volume.space().marks().bytes(DiskLevel::Throttle);
-    let free = logs.volume.space().free_bytes();
+    let reclaim = logs.volume().space().marks().bytes(DiskLevel::Reclaim);
+    let throttle = logs.volume().space().marks().bytes(DiskLevel::Throttle);
+    let free = logs.volume().space().free_bytes();
     let room = free.saturating_sub(reclaim.enter.midpoint(throttle.enter));
-    if room == 0 || !may_trim_for(&logs.context.image(), partition) {
+    if room == 0 || !may_trim_for(&logs.context().image(), partition) {
         return None;
     }
     // On a small volume, one batch may be larger than the room. Without it, no pressure would ever begin.
@@ -132,7 +132,7 @@ fn size(batches: &Bytes) -> u64 {
 }
 
 fn is_moved_by_operator(logs: &LocalLogs, partition: &PartitionId) -> bool {
-    let image = logs.context.image();
+    let image = logs.context().image();
     let moving = image.partition(partition).and_then(|info| info.reassignment.as_ref());
     moving.is_some_and(|moving| moving.cause() == v1::MoveCause::Asked)
 }

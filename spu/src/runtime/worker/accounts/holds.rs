@@ -40,10 +40,10 @@ impl HoldSummary {
 
     /// Renews the summary, if that is due.
     pub(super) fn renew(&mut self, logs: &LocalLogs, spill: &Spill, now: Duration) {
-        if logs.volume.level().level == DiskLevel::Normal {
+        if logs.volume().level().level == DiskLevel::Normal {
             *self = Self::default();
         } else if now >= self.renew_at {
-            self.renew_at = now + pause_between_walks(logs.replicas.len(), PAUSE);
+            self.renew_at = now + pause_between_walks(logs.replicas().len(), PAUSE);
             self.largest = largest(logs, spill, v1::VolumeFacts::HOLDS_MAX);
         }
     }
@@ -51,9 +51,10 @@ impl HoldSummary {
 
 /// The largest amounts that no reclaim can free now.
 pub(crate) fn largest(logs: &LocalLogs, spill: &Spill, most: usize) -> Vec<v1::HeldSpace> {
-    let (mut sums, guards, retention) = (BTreeMap::new(), guards(logs, spill), logs.volume.retention());
+    let (mut sums, guards, retention) = (BTreeMap::new(), guards(logs, spill), logs.volume().retention());
     for (partition, account) in retention.accounts(&guards) {
-        let is_protected = logs.replicas.get(&partition).is_some_and(|replica| replica.settings.is_protected);
+        let is_protected =
+            logs.replicas().get(&partition).is_some_and(|replica| replica.settings.is_protected);
         for (hold, bytes) in account.held_bytes {
             let hold =
                 if is_protected && hold.needs_lower_limits() { v1::SpaceHold::Protected } else { hold };
@@ -78,6 +79,6 @@ pub(crate) fn largest(logs: &LocalLogs, spill: &Spill, most: usize) -> Vec<v1::H
 
 /// Bytes that a reclaim can free now.
 pub(super) fn freeable_bytes(logs: &LocalLogs, spill: &Spill) -> u64 {
-    let accounts = logs.volume.retention().accounts(&guards(logs, spill));
+    let accounts = logs.volume().retention().accounts(&guards(logs, spill));
     accounts.iter().map(|(_, account)| account.freeable_bytes).sum()
 }

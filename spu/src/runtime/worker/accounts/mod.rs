@@ -43,8 +43,8 @@ impl RoomAccounts {
     /// Takes all logs of a volume that was just opened.
     pub(crate) fn adopt_all(&mut self, logs: &mut LocalLogs) {
         self.usage = Usage::default();
-        self.refusals = Refusals::of(&logs.volume);
-        for partition in logs.volume.partitions() {
+        self.refusals = Refusals::of(logs.volume());
+        for partition in logs.volume().partitions() {
             logs.adopt(partition);
             self.usage.note(logs, partition);
         }
@@ -64,7 +64,7 @@ impl RoomAccounts {
         self.review_refusals(logs);
         self.refusals.forget_ended_on_followers(logs);
         self.holds.renew(logs, &self.spill, now);
-        self.cleaning.renew(&logs.volume, &logs.replicas, now);
+        self.cleaning.renew(logs.volume(), logs.replicas(), now);
     }
 
     /// The reason, if the volume refuses the next batch of a log because of the growth of its topic.
@@ -81,17 +81,17 @@ impl RoomAccounts {
     /// The room that a follower reports to its leader.
     pub(crate) fn room_of_follower(&self, logs: &LocalLogs, partition: &PartitionId) -> ReplicaRoom {
         let is_nearly_full = || {
-            let space = space(&logs.volume);
+            let space = space(logs.volume());
             space.free_bytes < space.throttle.exit
                 && space.room() < IN_FLIGHT_BYTES
                 && !space.is_read_only
-                && !logs.volume.is_offset_store(partition)
+                && !logs.volume().is_offset_store(partition)
                 // A follower that asks for trims waits for them instead.
-                && logs.replicas.get(partition).is_some_and(|replica| replica.settings.on_pressure == OnPressure::Refuse)
+                && logs.replicas().get(partition).is_some_and(|replica| replica.settings.on_pressure == OnPressure::Refuse)
         };
         if self.refusal_of(logs, partition, 0).is_some() {
             ReplicaRoom::Stopped
-        } else if is_nearly_full() || self.usage.is_ahead(&logs.volume, partition) {
+        } else if is_nearly_full() || self.usage.is_ahead(logs.volume(), partition) {
             ReplicaRoom::Short
         } else {
             ReplicaRoom::Enough
@@ -100,12 +100,13 @@ impl RoomAccounts {
 
     /// Converts a refusal into the error that producers get: DISK_FULL or VOLUME_FAILED.
     pub(crate) fn refused(&self, logs: &LocalLogs, refusal: Refusal) -> ErrorDetail {
-        let facts = logs.volume.facts();
+        let facts = logs.volume().facts();
         match refusal {
-            Refusal::Failed(_) => logs.context.place.failed(&facts),
+            Refusal::Failed(_) => logs.context().place.failed(&facts),
             Refusal::Full(shortage) => {
-                let retry_after = logs.volume.level().retry_after(logs.now());
-                let mut detail = logs.context.place.disk_full(&facts, shortage.cause, shortage.needed_bytes);
+                let retry_after = logs.volume().level().retry_after(logs.now());
+                let mut detail =
+                    logs.context().place.disk_full(&facts, shortage.cause, shortage.needed_bytes);
                 detail.message += &self.holds.in_words(facts.capacity_bytes);
                 name_failure(logs, detail).retry_after(retry_after)
             }
@@ -123,14 +124,14 @@ impl RoomAccounts {
     fn review_refusals(&mut self, logs: &mut LocalLogs) {
         let changed = self.refusals.review(logs, &mut self.usage, &self.spill);
         let account = self.usage.account();
-        self.spill.name_too(logs, || self.refusals.rule().grown_most(account, space(&logs.volume)));
+        self.spill.name_too(logs, || self.refusals.rule().grown_most(account, space(logs.volume())));
         if changed.is_empty() {
             return;
         }
         // The followers of these topics report their room again.
         for log in changed.into_iter().flat_map(|topic| account.logs_of(topic)) {
-            logs.volume.watchlist().note_change(log);
+            logs.volume_mut().watchlist().note_change(log);
         }
-        logs.context.shared.wake_fetchers();
+        logs.context().shared.wake_fetchers();
     }
 }

@@ -68,7 +68,7 @@ impl Refusals {
         let was_short = self.rule.is_short();
         let (account, limits) = usage.account_and_limits();
         let exceptions = VolumeExceptions { logs, limits, spill, freeable_bytes: OnceCell::new() };
-        self.rule.review(account, space(&logs.volume), &exceptions);
+        self.rule.review(account, space(logs.volume()), &exceptions);
 
         let mut before = std::mem::take(&mut self.refused);
         let mut changed = BTreeSet::new();
@@ -90,7 +90,7 @@ impl Refusals {
     }
 
     fn reason(&self, logs: &LocalLogs, account: &GrowthAccount, topic: TopicId) -> String {
-        let space = space(&logs.volume);
+        let space = space(logs.volume());
         format!(
             "it has grown by {}, and {} of room are left; it takes records again with {} more",
             ByteSize(self.rule.growth_of(account, topic)),
@@ -101,10 +101,10 @@ impl Refusals {
 
     /// Many topics that are refused at once get one line.
     fn log_begun(&self, logs: &LocalLogs, begun: &[TopicId]) {
-        let image = logs.context.image();
+        let image = logs.context().image();
         if let Some((id, topic)) = begun.first().and_then(|id| image.topics.get_key_value(id)) {
             let what = "the volume is short of room, and refuses a topic";
-            logs.context.report(topic.name.clone(), what, &self.refused[id].reason);
+            logs.context().report(topic.name.clone(), what, &self.refused[id].reason);
         }
     }
 
@@ -112,9 +112,9 @@ impl Refusals {
         self.store_at = logs.now() + STORE_EVERY;
         // Version 0.3 would refuse each topic of the list.
         let most =
-            if logs.volume.feature_level() > FeatureLevel::OLDEST { Volume::SMALLEST_SIZES_MAX } else { 0 };
-        if let Err(error) = logs.volume.store_smallest_sizes(&self.rule.smallest_sizes(account, most)) {
-            logs.context.report_disk_error("the node can't store the sizes of its topics", &error);
+            if logs.volume().feature_level() > FeatureLevel::OLDEST { Volume::SMALLEST_SIZES_MAX } else { 0 };
+        if let Err(error) = logs.volume_mut().store_smallest_sizes(&self.rule.smallest_sizes(account, most)) {
+            logs.context().report_disk_error("the node can't store the sizes of its topics", &error);
         }
     }
 }
@@ -142,7 +142,7 @@ impl Refusals {
 
     /// The bytes with which all refused topics take records again, and that in words. `None` if no topic is refused.
     pub(crate) fn recovery(&self, logs: &LocalLogs, account: &GrowthAccount) -> Option<(u64, String)> {
-        let missing = |topic: &TopicId| self.rule.missing_bytes(account, space(&logs.volume), *topic);
+        let missing = |topic: &TopicId| self.rule.missing_bytes(account, space(logs.volume()), *topic);
         let bytes = self.refused.keys().map(missing).max()?;
         let topics = match self.refused.len() {
             1 => "a topic, which takes".to_owned(),
@@ -195,7 +195,8 @@ impl Exceptions for VolumeExceptions<'_> {
     }
 
     fn freeable_bytes(&self) -> u64 {
-        let count = || self.logs.volume.facts().pending_bytes + holds::freeable_bytes(self.logs, self.spill);
+        let count =
+            || self.logs.volume().facts().pending_bytes + holds::freeable_bytes(self.logs, self.spill);
         *self.freeable_bytes.get_or_init(count)
     }
 }

@@ -51,7 +51,7 @@ impl Spill {
     /// Names the topics that have grown most, because they outrun the uploads of the largest ones. This can't wait for the next review.
     pub(super) fn name_too(&mut self, logs: &LocalLogs, grown_most: impl FnOnce() -> Vec<TopicId>) {
         if self.is_on {
-            let image = logs.context.image();
+            let image = logs.context().image();
             for topic in grown_most().into_iter().filter(|topic| can_spill(&image, *topic)) {
                 self.wanted.entry(topic).or_insert(logs.now());
             }
@@ -63,12 +63,12 @@ impl Spill {
         if !self.is_on {
             return false;
         }
-        let uploads_since = logs.tiered.progress(partition).and_then(|progress| progress.waits_since);
+        let uploads_since = logs.tiered().progress(partition).and_then(|progress| progress.waits_since);
         match uploads_since.or(self.wanted.get(&partition.topic_id).copied()) {
             Some(since) => now < since + STALLED_AFTER,
             // A fast producer reaches the marks between two reviews.
             None => {
-                (DiskLevel::Reclaim..DiskLevel::ReadOnly).contains(&logs.volume.level().level)
+                (DiskLevel::Reclaim..DiskLevel::ReadOnly).contains(&logs.volume().level().level)
                     && can_upload(logs, partition)
             }
         }
@@ -77,13 +77,13 @@ impl Spill {
 
 /// The free bytes below which topics spill.
 fn goal_bytes(logs: &LocalLogs) -> u64 {
-    let marks = logs.volume.space().marks();
+    let marks = logs.volume().space().marks();
     marks.close_fit_bytes() / 4 * 5 + marks.base_bytes() / MARGIN_SHARE
 }
 
 /// The bytes by which the volume stays below its goal after the deletions that are under way, if it does.
 fn lack(logs: &LocalLogs) -> Option<u64> {
-    let facts = logs.volume.facts();
+    let facts = logs.volume().facts();
     let lacking_bytes = goal_bytes(logs).saturating_sub(facts.free_bytes + facts.pending_bytes);
     // A drill only pretends that room is short.
     (lacking_bytes > 0 && facts.drill.is_none()).then_some(lacking_bytes)
@@ -98,9 +98,9 @@ fn can_spill(image: &MetadataImage, topic: TopicId) -> bool {
 fn choose(logs: &LocalLogs, image: &MetadataImage, lacking_bytes: u64) -> Vec<TopicId> {
     let mut room = 0;
     let mut sizes = BTreeMap::<TopicId, u64>::new();
-    for partition in logs.replicas.keys() {
+    for partition in logs.replicas().keys() {
         *sizes.entry(partition.topic_id).or_default() +=
-            logs.volume.log(partition).map_or(0, |log| log.bytes);
+            logs.volume().log(partition).map_or(0, |log| log.bytes);
     }
     let mut candidates = Vec::new();
     for (id, bytes) in sizes {
@@ -123,7 +123,7 @@ fn choose(logs: &LocalLogs, image: &MetadataImage, lacking_bytes: u64) -> Vec<To
 }
 
 fn can_upload(logs: &LocalLogs, partition: &PartitionId) -> bool {
-    let image = logs.context.image();
+    let image = logs.context().image();
     let Some(topic) = image.topics.get(&partition.topic_id) else { return false };
     let config = topic.config.unwrap_or_default();
     if config.remote_storage { !config.uploads_paused } else { may_spill(&config, &topic.kafka_settings) }

@@ -32,11 +32,11 @@ impl ReachedLimits {
     /// True if retention will delete as much as a batch of this size adds.
     pub(super) fn is_reached(&self, logs: &LocalLogs, partition: &PartitionId, batch_bytes: u64) -> bool {
         let by_partition = || {
-            let settings = &logs.replicas.get(partition)?.settings;
+            let settings = &logs.replicas().get(partition)?.settings;
             let limit = settings.retention_bytes_max?;
             // A volume that is short of room deletes the whole batch that lies partly beyond the limit.
             let deleted = u64::try_from(settings.batch_bytes_max).ok()?.min(limit / 2);
-            Some(logs.volume.log(partition)?.bytes + batch_bytes.max(deleted) >= limit)
+            Some(logs.volume().log(partition)?.bytes + batch_bytes.max(deleted) >= limit)
         };
         self.topics.contains(&partition.topic_id) || by_partition().unwrap_or(false)
     }
@@ -81,13 +81,13 @@ impl Usage {
             self.set_uncommitted(partition, 0);
             return self.account.remove_log(partition);
         };
-        self.set_uncommitted(partition, logs.volume.uncommitted_bytes(&partition));
+        self.set_uncommitted(partition, logs.volume().uncommitted_bytes(&partition));
         self.account.set_log(partition, size);
     }
 
     fn size_of_log(&self, logs: &LocalLogs, partition: &PartitionId) -> Option<LogSize> {
-        let replica = logs.replicas.get(partition).filter(|_| !logs.volume.is_offset_store(partition))?;
-        let mut bytes = logs.volume.log(partition)?.bytes;
+        let replica = logs.replicas().get(partition).filter(|_| !logs.volume().is_offset_store(partition))?;
+        let mut bytes = logs.volume().log(partition)?.bytes;
         if self.limits.is_reached(logs, partition, 0) {
             // A log at its limit gains and loses a batch all the time. That is no growth.
             bytes = bytes.max(self.account.bytes_of_log(partition));
@@ -107,10 +107,13 @@ impl Usage {
     ) -> bool {
         let log = UncommittedLog {
             uncommitted_bytes: self.uncommitted_bytes(partition),
-            size_limit: logs.replicas.get(partition).and_then(|replica| replica.settings.retention_bytes_max),
+            size_limit: logs
+                .replicas()
+                .get(partition)
+                .and_then(|replica| replica.settings.retention_bytes_max),
             can_commit,
         };
-        self.uncommitted.admits(log, capacity_bytes(&logs.volume))
+        self.uncommitted.admits(log, capacity_bytes(logs.volume()))
     }
 
     /// True if the log has uncommitted records, and the volume takes no more of those.

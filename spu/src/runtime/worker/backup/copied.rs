@@ -113,7 +113,7 @@ impl CopiedLogs {
         info: &v1::PartitionInfo,
     ) -> Option<Lack> {
         let agrees = self.logs.get(partition)?.is_some_and(|it| it.epoch.0 == info.leader_epoch && it.agrees);
-        let (copy, log) = (info.remote.as_deref()?, logs.volume.log(partition)?);
+        let (copy, log) = (info.remote.as_deref()?, logs.volume().log(partition)?);
         let (start, end, dropped_to) = (copy.start_offset(), copy.covered_to(), offset(copy.dropped_to));
         let is_short = log.log_end < end;
         if copy.is_empty() {
@@ -123,14 +123,14 @@ impl CopiedLogs {
         let differs = (is_short || copy.lost_records == 0) && may_differ(logs, partition, info, &log);
         let of_copy = Cleaned { dropped_to, ..Cleaned::default() };
         let revives = is_short
-            && must_start_afresh(logs.volume.cleaned(partition), (log.log_end, log.log_end), of_copy);
+            && must_start_afresh(logs.volume().cleaned(partition), (log.log_end, log.log_end), of_copy);
         if !agrees && (differs || revives) {
             return Some(Lack::Change(LogChange::Afresh { at: log.log_start, dropped_to }));
         }
         if is_short {
             return Some(Lack::Records(log.log_end.max(start)));
         }
-        let transactions = logs.volume.transactions(partition).filter(|it| it.is_certain())?;
+        let transactions = logs.volume().transactions(partition).filter(|it| it.is_certain())?;
         let mut open = transactions.open().filter_map(|open| transactions.certainly_open(open.producer));
         let unended = open.find(|open| open.first_offset.max(log.log_start) < end && open.end_offset > start);
         unended.map(Lack::Marker).or((agrees && log.log_start < start).then_some(Lack::Deletion(start)))

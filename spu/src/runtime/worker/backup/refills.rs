@@ -62,17 +62,17 @@ impl Refills {
         if self.waiting.is_empty() || now < self.due {
             return;
         }
-        let image = logs.context.image();
+        let image = logs.context().image();
         let mut largest = Vec::new();
         self.waiting.retain(|partition| {
             let is_idle =
-                logs.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Idle));
+                logs.replicas().get(partition).is_some_and(|replica| matches!(replica.role, Role::Idle));
             let is_elected =
-                image.partition(partition).is_some_and(|info| info.leader == logs.context.spu().0);
+                image.partition(partition).is_some_and(|info| info.leader == logs.context().spu().0);
             let Some(copy) = copy_of(&image, partition).filter(|_| is_idle && is_elected) else {
                 return false;
             };
-            let log_end = logs.volume.log(partition).map_or(0, |log| log.log_end.get());
+            let log_end = logs.volume().log(partition).map_or(0, |log| log.log_end.get());
             largest.push(v1::LogRefill {
                 topic_id: partition.topic_id.to_bytes(),
                 partition: partition.index,

@@ -54,10 +54,12 @@ pub(crate) fn on_order(
             drop(reply.send(Ok(accounts.usage.account().writers_of(topic, logs.now()))));
         }
         Order::Borrow { bytes, ttl, dry_run, reply } => {
-            drop(reply.send(borrow(&logs.context, &mut logs.volume, bytes, ttl, dry_run)));
+            let (context, volume, _) = logs.split();
+            drop(reply.send(borrow(context, volume, bytes, ttl, dry_run)));
         }
         Order::Drill { level, ttl, dry_run, reply } => {
-            drop(reply.send(drill(&logs.context, &mut logs.volume, level, ttl, dry_run)))
+            let (context, volume, _) = logs.split();
+            drop(reply.send(drill(context, volume, level, ttl, dry_run)))
         }
     }
 }
@@ -69,24 +71,24 @@ fn reclaim_to(
     execute: bool,
 ) -> v1::PlanReclaimResponse {
     let spill = &accounts.spill;
-    let facts = logs.volume.facts();
+    let facts = logs.volume().facts();
     let want = Want { bytes: target_free_bytes.saturating_sub(facts.free_bytes), inodes: 0 };
     let guards = guards(logs, spill);
-    let plan = logs.volume.reclaim_plan(want, &guards);
+    let plan = logs.volume().reclaim_plan(want, &guards);
     if execute {
-        logs.volume.reclaim_now(want);
+        logs.volume_mut().reclaim_now(want);
         tracing::warn!(
-            volume = %logs.context.place.path, target_free_bytes, planned_bytes = plan.bytes,
+            volume = %logs.context().place.path, target_free_bytes, planned_bytes = plan.bytes,
             "an operator started a reclaim"
         );
     }
-    let starts = |partition: &PartitionId| logs.volume.log(partition).map_or(0, |log| log.log_start.get());
-    let mut cleanings = cleaning::by_gain(&logs.volume, &logs.replicas, logs.now());
+    let starts = |partition: &PartitionId| logs.volume().log(partition).map_or(0, |log| log.log_start.get());
+    let mut cleanings = cleaning::by_gain(logs.volume(), logs.replicas(), logs.now());
     cleanings.truncate(CLEANINGS_MAX);
     let (bytes, of_topics) = accounts.refusals.recovery(logs, accounts.usage.account()).unwrap_or_default();
     let missing =
         facts.recovery_missing.filter(|_| facts.drill.is_none()).unwrap_or(Want { bytes, inodes: 0 });
-    let borrowable = borrowable(logs.volume.space().marks());
+    let borrowable = borrowable(logs.volume().space().marks());
     let borrowing_helps = (1..=borrowable).contains(&missing.bytes) && missing.inodes == 0;
     let borrowed = facts.borrowed.map_or(0, |borrowed| borrowed.bytes);
     v1::PlanReclaimResponse {
@@ -103,7 +105,7 @@ fn reclaim_to(
             None => facts
                 .used_bytes
                 .saturating_add(facts.preallocated_bytes)
-                .saturating_add(logs.controller_bytes),
+                .saturating_add(logs.controller_bytes()),
             Some(_) => 0,
         },
         ..planned(&plan, &guards, starts)
@@ -121,7 +123,7 @@ fn begin_dry_run(
     for (partition, guard) in guards.iter_mut().filter(|(it, _)| it.topic_id == topic) {
         guard.group_floor = floors.get(partition).copied();
     }
-    let uploaded = logs.tiered.partitions().filter(|it| it.topic_id == topic).filter_map(|partition| {
+    let uploaded = logs.tiered().partitions().filter(|it| it.topic_id == topic).filter_map(|partition| {
         let mut log = uploads::state_of(logs, partition)?;
         log.retention.age_ms_max = settings.retention_age_max.map(millis);
         log.retention.bytes_max = settings.retention_bytes_max;
@@ -129,11 +131,11 @@ fn begin_dry_run(
             log.retention.now_ms.map(|ms| ms.saturating_add(millis(RetentionPreview::AHEAD)));
         Some((partition.index, log))
     });
-    let turned_off = logs.tiered.partitions().filter(|it| it.topic_id == topic && !config.remote_storage);
+    let turned_off = logs.tiered().partitions().filter(|it| it.topic_id == topic && !config.remote_storage);
     BegunDryRun {
         evicted: turned_off.filter_map(|it| Some((it.index, remote::size_of(logs, it)?))).collect(),
         uploaded: uploaded.collect(),
-        local: logs.volume.retention().preview(topic, settings, &guards),
+        local: logs.volume().retention().preview(topic, settings, &guards),
     }
 }
 
@@ -228,7 +230,8 @@ fn sizes(
     after: Option<PartitionId>,
     most: usize,
 ) -> v1::ListLogsResponse {
-    let LocalLogs { volume, replicas, .. } = logs;
+    let volume = logs.volume();
+    let replicas = logs.replicas();
     let mut partitions = volume.partitions();
     partitions
         .retain(|id| topic.is_none_or(|topic| id.topic_id == topic) && after.is_none_or(|after| *id > after));

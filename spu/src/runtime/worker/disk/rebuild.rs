@@ -99,15 +99,16 @@ impl Rebuilding {
         has_jobs: bool,
         now: Duration,
     ) -> Option<Rebuilt> {
-        let incarnation = logs.context.incarnation()?;
+        let incarnation = logs.context().incarnation()?;
         // Until the cluster has committed the failure, it may still rely on these replicas.
-        let committed = logs.context.image().volume_state(logs.context.spu(), logs.context.place.volume);
+        let committed =
+            logs.context().image().volume_state(logs.context().spu(), logs.context().place.volume);
         if !logs.has_failed() || committed != v1::VolumeState::Failed || !self.is_due(now) || has_jobs {
             return None;
         }
-        let why = logs.context.place.failed(&logs.volume.facts());
-        let wall_ms = logs.context.shared.time.borrow().ms_at(now);
-        match logs.volume.rebuild(now, wall_ms) {
+        let why = logs.context().place.failed(&logs.volume().facts());
+        let wall_ms = logs.context().shared.time.borrow().ms_at(now);
+        match logs.volume_mut().rebuild(now, wall_ms) {
             Ok(found) => {
                 self.rebuilt(incarnation, now);
                 Some(Rebuilt { found, why })
@@ -117,8 +118,8 @@ impl Rebuilding {
                 if matches!(error, RebuildError::Open(_)) {
                     self.hold_longer(now);
                 }
-                logs.context.report(
-                    logs.context.place.path.clone(),
+                logs.context().report(
+                    logs.context().place.path.clone(),
                     "the volume stays out of service",
                     &error.to_string(),
                 );

@@ -70,8 +70,8 @@ pub(super) struct TrimDelay {
 impl TrimDelay {
     /// Returns whether the volume should delay its trims. Call it before each tick.
     pub(super) fn review(&mut self, logs: &LocalLogs, now: Duration) -> bool {
-        let facts = logs.volume.facts();
-        let marks = logs.volume.space().marks();
+        let facts = logs.volume().facts();
+        let marks = logs.volume().space().marks();
         let reclaim = marks.bytes(DiskLevel::Reclaim);
         let space = Space { free: facts.free_bytes, used: facts.used_bytes };
         let lacks_bytes =
@@ -125,9 +125,9 @@ impl TrimDelay {
 }
 
 fn prospects(logs: &LocalLogs) -> Prospects {
-    let image = logs.context.image();
-    let me = logs.context.spu();
-    let here = v1::ReplicaAssignment { spu_id: me.0, volume_id: logs.context.place.volume.to_bytes() };
+    let image = logs.context().image();
+    let me = logs.context().spu();
+    let here = v1::ReplicaAssignment { spu_id: me.0, volume_id: logs.context().place.volume.to_bytes() };
     let mut prospects = Prospects::default();
     let mut has_trimmed_topic = false;
     let mut has_target = false;
@@ -139,7 +139,7 @@ fn prospects(logs: &LocalLogs) -> Prospects {
     let open_nodes =
         image.spus.iter().filter(|(_, node)| is_serving(node) && node.volumes.iter().any(is_open));
     let open_nodes: Vec<SpuId> = open_nodes.map(|(spu, _)| *spu).collect();
-    for (id, replica) in logs.replicas.iter().filter(|(id, _)| !logs.volume.is_offset_store(id)) {
+    for (id, replica) in logs.replicas().iter().filter(|(id, _)| !logs.volume().is_offset_store(id)) {
         let Some(info) = image.partition(id) else { continue };
         if replica.arrival != v1::Arrival::None {
             if may_trim_for(&image, id) {

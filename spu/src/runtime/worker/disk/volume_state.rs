@@ -28,9 +28,9 @@ impl VolumeStateRequests {
         cause: Option<DiskCause>,
         now: Duration,
     ) {
-        let Some(incarnation) = logs.context.incarnation() else { return };
+        let Some(incarnation) = logs.context().incarnation() else { return };
 
-        let expected = logs.context.image().volume_state(logs.context.spu(), logs.context.place.volume);
+        let expected = logs.context().image().volume_state(logs.context().spu(), logs.context().place.volume);
         let wanted = match level {
             DiskLevel::Failed => v1::VolumeState::Failed,
             DiskLevel::ReadOnly => v1::VolumeState::WriteOffline,
@@ -47,10 +47,10 @@ impl VolumeStateRequests {
         if self.asked.is_some_and(|(asked, at)| asked == wanted && now.saturating_sub(at) < ASK_AGAIN) {
             return;
         }
-        let drill = if logs.volume.facts().drill.is_some() { "drill: " } else { "" };
+        let drill = if logs.volume().facts().drill.is_some() { "drill: " } else { "" };
         let reason = match (level, cause) {
             (DiskLevel::Failed, _) => {
-                let failure = logs.volume.facts().failure;
+                let failure = logs.volume().facts().failure;
                 failure.map_or_else(|| "failed".to_owned(), |failure| failure.to_string())
             }
             (DiskLevel::ReadOnly, Some(cause)) => format!("{drill}disk full: {cause}"),
@@ -58,8 +58,8 @@ impl VolumeStateRequests {
             (DiskLevel::Normal | DiskLevel::Reclaim | DiskLevel::Throttle, _) => "space is back".to_owned(),
         };
         let change =
-            ChangeVolume { volume: logs.context.place.volume, incarnation, expected, wanted, reason };
-        if logs.context.ask_controllers(ControlRequest::ChangeVolume(change)) {
+            ChangeVolume { volume: logs.context().place.volume, incarnation, expected, wanted, reason };
+        if logs.context().ask_controllers(ControlRequest::ChangeVolume(change)) {
             self.asked = Some((wanted, now));
         }
     }

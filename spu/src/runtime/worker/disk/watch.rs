@@ -46,13 +46,13 @@ impl DiskWatch {
     /// `sample_pause` sets the interval of the samples.
     pub(crate) fn new(logs: &LocalLogs, sample_pause: watch::Sender<Duration>, now: Duration) -> Self {
         Self {
-            levels: LevelLog::new(logs.volume.facts().level, now),
+            levels: LevelLog::new(logs.volume().facts().level, now),
             requests: VolumeStateRequests::default(),
             trim_delay: TrimDelay::default(),
             sampled_at: now,
             answered_at: now,
             sample_pause,
-            cluster_time: logs.context.shared.time.subscribe(),
+            cluster_time: logs.context().shared.time.subscribe(),
             forgot_at: None,
         }
     }
@@ -70,8 +70,8 @@ impl DiskWatch {
     pub(crate) fn on_sample(&mut self, logs: &mut LocalLogs, repairs: &mut Repairs, seen: SampleSeen) {
         let now = logs.now();
         (self.sampled_at, self.answered_at) = (now, now);
-        logs.volume.space_mut().set_byte_limit(seen.byte_limit);
-        let events = logs.volume.observe_measured(seen.measured, now);
+        logs.volume_mut().space_mut().set_byte_limit(seen.byte_limit);
+        let events = logs.volume_mut().observe_measured(seen.measured, now);
         self.observed(logs, repairs, events);
     }
 
@@ -79,23 +79,26 @@ impl DiskWatch {
     pub(crate) fn tick(&mut self, logs: &mut LocalLogs, spill: &Spill, repairs: &mut Repairs, now: Duration) {
         if self.misses_sample(now) {
             self.sampled_at = now;
-            let events = logs.volume.observe(Observation::NoAnswer, now);
+            let events = logs.volume_mut().observe(Observation::NoAnswer, now);
             self.observed(logs, repairs, events);
         }
-        review_trim_requests(&mut logs.volume, &mut logs.replicas, now);
+        let (_, volume, replicas) = logs.split();
+        review_trim_requests(volume, replicas, now);
         let delays_trims = self.trim_delay.review(logs, now);
-        logs.volume.delay_trims(delays_trims);
+        logs.volume_mut().delay_trims(delays_trims);
         let guards = guards_of_tick(logs, spill, now);
-        self.synchronise(&logs.context, &mut logs.volume, now);
-        let events = logs.volume.tick(now, logs.context.cluster_ms(), &guards);
+        let (context, volume, _) = logs.split();
+        self.synchronise(context, volume, now);
+        let events = volume.tick(now, context.cluster_ms(), &guards);
         self.on_events(logs, repairs, events);
-        self.save_memory(&logs.context, &mut logs.volume, now);
+        let (context, volume, _) = logs.split();
+        self.save_memory(context, volume, now);
     }
 
     /// Logs changes of the level, and asks the controllers for the matching state of the volume.
     pub(crate) fn report_level(&mut self, logs: &LocalLogs, rebuilding: &Rebuilding, now: Duration) {
-        let facts = logs.volume.facts();
-        let refused = logs.context.activity.refused();
+        let facts = logs.volume().facts();
+        let refused = logs.context().activity.refused();
         if let Some(line) = self.levels.observe(facts.level, refused, now) {
             let (from, to) = (line.from, line.to);
             let what = if from == to { "disk still refuses writes" } else { "disk level changed" };
@@ -105,13 +108,13 @@ impl DiskWatch {
             let cause = facts.cause.map(|cause| cause.to_string()).unwrap_or_default();
             let failure = facts.failure.map(|failure| failure.to_string()).unwrap_or_default();
             tracing::warn!(
-                volume = %logs.context.place.path, %from, %to, cause, failure,
+                volume = %logs.context().place.path, %from, %to, cause, failure,
                 free_bytes = facts.free_bytes, capacity_bytes = facts.capacity_bytes,
                 reclaimed_bytes = line.reclaimed_bytes, refused = line.refused, changes = line.changes,
                 "{what}{advice}"
             );
         }
-        if !rebuilding.awaits_registration(logs.context.incarnation()) {
+        if !rebuilding.awaits_registration(logs.context().incarnation()) {
             self.requests.ask(logs, facts.level, facts.cause, now);
         }
     }
@@ -119,7 +122,7 @@ impl DiskWatch {
     fn observed(&mut self, logs: &mut LocalLogs, repairs: &mut Repairs, events: Vec<VolumeEvent>) {
         self.on_events(logs, repairs, events);
         self.sample_pause.send_if_modified(|pause| {
-            let next = logs.volume.space().next_sample_in();
+            let next = logs.volume().space().next_sample_in();
             let changed = *pause != next;
             *pause = next;
             changed
@@ -131,20 +134,20 @@ impl DiskWatch {
             match event {
                 VolumeEvent::Reclaimed { partition, from, to, bytes, reason } => {
                     self.levels.reclaimed(bytes);
-                    logs.context.meter().reclaimed(reason, bytes);
-                    if let Some(replica) = logs.replicas.get_mut(&partition) {
-                        replica.tracked.expired_to = to;
+                    logs.context().meter().reclaimed(reason, bytes);
+                    if let Some(mut local) = logs.local(&partition) {
+                        local.replica_mut().tracked.expired_to = to;
                     }
                     tracing::debug!(%partition, %from, %to, bytes, ?reason, "the node deleted records");
                 }
                 VolumeEvent::TrimWanted { partition, to } => {
-                    ask_for_trim(&logs.context, &mut logs.volume, &mut logs.replicas, &partition, to)
+                    logs.local(&partition).iter_mut().for_each(|local| ask_for_trim(local, to));
                 }
                 VolumeEvent::CanaryFailed { error } => tracing::debug!(%error, "the volume stays read-only"),
                 VolumeEvent::Failed { .. } => logs.check_failed(),
                 VolumeEvent::Damaged(range) => {
                     let text = format!("offsets {} to {} are damaged", range.from, range.to);
-                    logs.context.report(range.partition.to_string(), "damaged records", &text);
+                    logs.context().report(range.partition.to_string(), "damaged records", &text);
                     repairs.add(logs, range.partition, true);
                 }
             }

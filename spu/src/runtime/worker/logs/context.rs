@@ -6,12 +6,13 @@ use plimsoll_host::Clock;
 use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_proto::ids::{Incarnation, PartitionId, SpuId};
 use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_storage::fs::DiskError;
 use tokio::sync::mpsc;
 
 use crate::runtime::messages::Activity;
 use crate::runtime::meter::Meter;
-use crate::runtime::refusal::VolumeLocation;
+use crate::runtime::refusal::{self, VolumeLocation};
 use crate::runtime::request::ControlRequest;
 use crate::runtime::shared::Shared;
 
@@ -62,6 +63,11 @@ impl Context {
     /// it has only an estimate.
     pub(crate) fn cluster_ms(&self) -> u64 {
         self.shared.time.borrow().guess(self.clock.now(), self.clock.wall_ms())
+    }
+
+    /// The refusal for a partition that this node does not lead. It names the leader.
+    pub(crate) fn not_leader(&self, partition: &PartitionId) -> ErrorDetail {
+        refusal::not_leader(partition, Shared::hint(&self.image(), partition), self.spu())
     }
 
     /// Queues a request to the controllers. If the queue is full, drops the request and returns false.

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, SpuId};
+use plimsoll_proto::ids::{LeaderEpoch, PartitionId, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::volume::{OpenReport, Volume};
 
-use super::LocalLogs;
-use super::context::Context;
-use super::replica::{Replicas, Role};
+use super::replica::Role;
+use super::{LocalLog, LocalLogs};
 use crate::replica::{Completeness, Leader};
 
 /// The doubts about the replicas of one volume. A replica can have some before its log exists.
@@ -27,7 +26,7 @@ impl Doubts {
     }
 
     /// Gives an event to a replica.
-    pub(crate) fn tell<T>(
+    pub(super) fn tell<T>(
         &mut self,
         partition: &PartitionId,
         event: impl FnOnce(&mut Completeness) -> T,
@@ -47,7 +46,7 @@ impl Doubts {
     }
 
     /// Forgets the replicas that no longer exist, and that the metadata does not ask for.
-    pub(crate) fn retain(&mut self, may_exist: impl Fn(&PartitionId) -> bool) {
+    pub(super) fn retain(&mut self, may_exist: impl Fn(&PartitionId) -> bool) {
         self.all.retain(|partition, replica| replica.was_opened_late() || may_exist(partition));
         self.yielding.retain(|partition| self.all.contains_key(partition));
     }
@@ -57,13 +56,6 @@ impl Doubts {
         self.yielding.iter()
     }
 
-    /// The node is about to register, with the present state of its replicas.
-    pub(crate) fn before_registration(&mut self, incarnation: Option<Incarnation>) {
-        for partition in self.opened_late.clone() {
-            self.tell(&partition, |replica| replica.before_registration(incarnation));
-        }
-    }
-
     /// True if the metadata names a replica as leader that the controllers do not know. The node must register again.
     pub(crate) fn need_registration(&self, image: &MetadataImage, me: SpuId) -> bool {
         let leads =
@@ -71,76 +63,8 @@ impl Doubts {
         self.opened_late.iter().any(|partition| self.of(partition).needs_registration() && leads(partition))
     }
 
-    /// Takes the findings of opening the volume at the start of the node.
-    pub(crate) fn after_open(&mut self, volume: &Volume, found: &OpenReport) {
-        self.opened_again(volume, found);
-        found.lost_ends.iter().for_each(|partition| self.tell(partition, Completeness::on_lost_end));
-        // An offset store can't be repaired in its middle, so it loses everything behind the damage.
-        for range in found.damaged.iter().filter(|range| volume.is_offset_store(&range.partition)) {
-            self.tell(&range.partition, Completeness::on_damaged_tail);
-        }
-    }
-
-    /// Takes the findings of opening the whole volume. [`Self::was_synced`] later clears replicas that lost nothing.
-    pub(crate) fn opened_again(&mut self, volume: &Volume, found: &OpenReport) {
-        let known: Vec<PartitionId> = self.all.keys().copied().collect();
-        known.iter().for_each(|partition| self.tell(partition, |replica| replica.on_volume_opened(false)));
-        for partition in volume.partitions() {
-            self.tell(&partition, |replica| replica.on_volume_opened(found.loss_untold));
-        }
-    }
-
-    /// Takes the findings of opening one log after the registration, for example because the node had too many open files before.
-    pub(crate) fn opened_late(
-        &mut self,
-        image: &MetadataImage,
-        volume: &Volume,
-        partition: &PartitionId,
-        found: &OpenReport,
-    ) {
-        let has_others = image.partition(partition).is_some_and(|info| info.replicas.len() > 1);
-        let is_damaged_store = !found.damaged.is_empty() && volume.is_offset_store(partition);
-        if found.loss_untold || has_others || is_damaged_store {
-            self.tell(partition, Completeness::on_opened_late);
-        }
-        found.lost_ends.iter().for_each(|partition| self.tell(partition, Completeness::on_lost_end));
-    }
-
-    /// Checks whether the controllers have found the directory to be an older copy of itself. Call it after reading the incarnation,
-    /// and before a replica leads: a power loss can hide an old copy from the election, but not from this check.
-    pub(crate) fn note_old_directory(&mut self, context: &Context, volume: &Volume, replicas: &Replicas) {
-        if !context.shared.old_volumes.send_if_modified(|volumes| volumes.remove(&context.place.volume)) {
-            return;
-        }
-        for partition in volume.partitions() {
-            // A replica that leads has done so since before this registration, so its log is the history.
-            if !replicas.get(&partition).is_some_and(|replica| matches!(replica.role, Role::Leads(_))) {
-                self.tell(&partition, Completeness::on_old_directory);
-            }
-        }
-        tracing::warn!(
-            volume = %context.place.path,
-            "this data directory lacks records that it had before, perhaps because it is an older copy; its replicas must catch up before they can lead"
-        );
-    }
-
-    /// All acknowledged records of the replica were synced.
-    pub(crate) fn was_synced(&mut self, volume: &mut Volume, partition: &PartitionId) {
-        self.ending(volume, partition, Completeness::on_all_synced);
-    }
-
-    /// The replica leads now.
-    pub(crate) fn on_lead(&mut self, volume: &mut Volume, partition: &PartitionId, epoch: LeaderEpoch) {
-        self.ending(volume, partition, |replica| replica.on_lead(epoch));
-    }
-
-    /// The replica is deleted.
-    pub(crate) fn forget(&mut self, volume: &mut Volume, partition: &PartitionId) {
-        self.ending(volume, partition, |replica| *replica = Completeness::default());
-    }
-
     /// Gives a replica an event that may end a doubt. The volume remembers a loss until no log is left that was opened late.
-    fn ending(
+    pub(super) fn ending(
         &mut self,
         volume: &mut Volume,
         partition: &PartitionId,
@@ -154,18 +78,111 @@ impl Doubts {
     }
 }
 
-/// Ends the doubts about a follower that has caught up, as soon as its records count.
-pub(crate) fn end(logs: &mut LocalLogs, partition: &PartitionId) {
-    let before = logs.doubts.of(partition);
-    let Some(log) = logs.volume.log(partition).filter(|_| before.awaits_sync()) else { return };
-    let counted_end = if logs.counts_only_synced(partition) { log.durable_end } else { log.log_end };
-    let me = logs.context.spu().0;
-    let is_in_sync = before.was_opened_late()
-        && logs.context.image().partition(partition).is_some_and(|info| info.in_sync.contains(&me));
-    logs.doubts.ending(&mut logs.volume, partition, |replica| replica.on_counted(counted_end, is_in_sync));
-    if before.may_have_lost_tail() && !logs.doubts.of(partition).may_have_lost_tail() {
-        logs.volume.offset_stores_mut().note_repaired(partition);
-        logs.context.tell(partition, "the replica has caught up; it may have lacked records");
+/// Events that give doubts.
+impl LocalLogs {
+    /// Gives an event to a replica that may not exist yet.
+    pub(crate) fn tell_doubts<T>(
+        &mut self,
+        partition: &PartitionId,
+        event: impl FnOnce(&mut Completeness) -> T,
+    ) -> T {
+        self.doubts.tell(partition, event)
+    }
+
+    /// The node is about to register, with the present state of its replicas.
+    pub(crate) fn before_registration(&mut self) {
+        let incarnation = self.context.incarnation();
+        for partition in self.doubts.opened_late.clone() {
+            self.doubts.tell(&partition, |replica| replica.before_registration(incarnation));
+        }
+    }
+
+    /// Takes the findings of opening the volume at the start of the node.
+    pub(crate) fn after_open(&mut self, found: &OpenReport) {
+        self.opened_again(found);
+        found.lost_ends.iter().for_each(|partition| self.doubts.tell(partition, Completeness::on_lost_end));
+        // An offset store can't be repaired in its middle, so it loses everything behind the damage.
+        for range in found.damaged.iter().filter(|range| self.volume.is_offset_store(&range.partition)) {
+            self.doubts.tell(&range.partition, Completeness::on_damaged_tail);
+        }
+    }
+
+    /// Takes the findings of opening the whole volume. [`LocalLog::was_synced`] later clears replicas that lost nothing.
+    pub(crate) fn opened_again(&mut self, found: &OpenReport) {
+        let known: Vec<PartitionId> = self.doubts.all.keys().copied().collect();
+        known
+            .iter()
+            .for_each(|partition| self.doubts.tell(partition, |replica| replica.on_volume_opened(false)));
+        for partition in self.volume.partitions() {
+            self.doubts.tell(&partition, |replica| replica.on_volume_opened(found.loss_untold));
+        }
+    }
+
+    /// Takes the findings of opening one log after the registration, for example because the node had too many open files before.
+    pub(crate) fn opened_late(&mut self, partition: &PartitionId, found: &OpenReport) {
+        let has_others =
+            self.context.image().partition(partition).is_some_and(|info| info.replicas.len() > 1);
+        let is_damaged_store = !found.damaged.is_empty() && self.volume.is_offset_store(partition);
+        if found.loss_untold || has_others || is_damaged_store {
+            self.doubts.tell(partition, Completeness::on_opened_late);
+        }
+        found.lost_ends.iter().for_each(|partition| self.doubts.tell(partition, Completeness::on_lost_end));
+    }
+
+    /// Checks whether the controllers have found the directory to be an older copy of itself. Call it after reading the incarnation,
+    /// and before a replica leads: a power loss can hide an old copy from the election, but not from this check.
+    pub(crate) fn note_old_directory(&mut self) {
+        if !self
+            .context
+            .shared
+            .old_volumes
+            .send_if_modified(|volumes| volumes.remove(&self.context.place.volume))
+        {
+            return;
+        }
+        for partition in self.volume.partitions() {
+            // A replica that leads has done so since before this registration, so its log is the history.
+            if !self.replicas.get(&partition).is_some_and(|replica| matches!(replica.role, Role::Leads(_))) {
+                self.doubts.tell(&partition, Completeness::on_old_directory);
+            }
+        }
+        tracing::warn!(
+            volume = %self.context.place.path,
+            "this data directory lacks records that it had before, perhaps because it is an older copy; its replicas must catch up before they can lead"
+        );
+    }
+}
+
+/// Events that end doubts.
+impl LocalLog<'_> {
+    /// All acknowledged records of the replica were synced.
+    pub(crate) fn was_synced(&mut self) {
+        self.ending(Completeness::on_all_synced);
+    }
+
+    /// The replica leads now.
+    pub(crate) fn on_lead(&mut self, epoch: LeaderEpoch) {
+        self.ending(|replica| replica.on_lead(epoch));
+    }
+
+    /// Ends the doubts about a follower that has caught up, as soon as its records count.
+    pub(crate) fn end_doubts(&mut self) {
+        let partition = &self.partition();
+        let before = self.doubts.of(partition);
+        let Some(log) = self.volume.log(partition).filter(|_| before.awaits_sync()) else { return };
+        let counted_end = if self.counts_only_synced(partition) { log.durable_end } else { log.log_end };
+        let me = self.context.spu().0;
+        let is_in_sync = before.was_opened_late()
+            && self.context.image().partition(partition).is_some_and(|info| info.in_sync.contains(&me));
+        self.ending(|replica| replica.on_counted(counted_end, is_in_sync));
+        if before.may_have_lost_tail() && !self.doubts.of(partition).may_have_lost_tail() {
+            self.volume_mut().offset_stores_mut().note_repaired(partition);
+            self.context.tell(partition, "the replica has caught up; it may have lacked records");
+        }
+    }
+
+    fn ending(&mut self, event: impl FnOnce(&mut Completeness)) {
+        self.logs.doubts.ending(&mut self.logs.volume, &self.partition, event);
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod context;
 pub(crate) mod doubts;
 mod due;
+mod local_log;
 pub(crate) mod remote;
 pub(crate) mod replica;
 #[cfg(test)]
@@ -16,34 +17,35 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::v1::Arrival;
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{FlushPolicy, LogSettings, LogView, TransactionView};
-use plimsoll_storage::volume::{LogChange, Progress, Volume};
+use plimsoll_storage::volume::Volume;
 
 use self::context::Context;
 use self::doubts::Doubts;
 use self::due::Due;
+pub(crate) use self::local_log::LocalLog;
 use self::remote::TieredLogs;
 use self::replica::{Replica, Replicas, Role};
 use crate::replica::{Completeness, Leader};
 use crate::runtime::meter::survey::Tracked;
 
-/// The logs of one volume. A function that changes only one of these fields takes only that field.
+/// The logs of one volume. A part that works on one replica takes its [`LocalLog`].
 pub(crate) struct LocalLogs {
-    pub(crate) context: Context,
-    pub(crate) volume: Volume,
-    pub(crate) replicas: Replicas,
-    pub(crate) doubts: Doubts,
-    pub(crate) due: Due,
-    pub(crate) tiered: TieredLogs,
+    context: Context,
+    volume: Volume,
+    replicas: Replicas,
+    doubts: Doubts,
+    due: Due,
+    tiered: TieredLogs,
     /// Replicas whose files can't be opened or created, each with the last error.
-    pub(crate) unopened: BTreeMap<PartitionId, String>,
+    unopened: BTreeMap<PartitionId, String>,
     /// See [`VolumeTuning::controller_bytes`](crate::runtime::VolumeTuning::controller_bytes).
-    pub(crate) controller_bytes: u64,
+    controller_bytes: u64,
     has_failed: bool,
 }
 
 impl LocalLogs {
     /// Takes an opened volume. The caller must [adopt](Self::adopt) its logs.
-    pub(crate) fn new(context: Context, volume: Volume) -> Self {
+    pub(crate) fn new(context: Context, volume: Volume, controller_bytes: u64) -> Self {
         Self {
             context,
             volume,
@@ -52,7 +54,7 @@ impl LocalLogs {
             due: Due::default(),
             tiered: TieredLogs::default(),
             unopened: BTreeMap::new(),
-            controller_bytes: 0,
+            controller_bytes,
             has_failed: false,
         }
     }
@@ -71,6 +73,98 @@ impl LocalLogs {
         let tracked = Tracked::new(self.context.shared.meter.topics.of(partition.topic_id));
         self.replicas.insert(partition, Replica::new(settings, tracked));
         self.doubts.tell(&partition, Completeness::on_found);
+    }
+
+    /// Returns the replica of a log that is open, and makes one if the log is new.
+    pub(crate) fn ensure(&mut self, partition: PartitionId, settings: &LogSettings) -> LocalLog<'_> {
+        self.unopened.remove(&partition);
+        self.replicas.entry(partition).or_insert_with(|| {
+            self.doubts.tell(&partition, Completeness::on_created);
+            Replica::new(
+                settings.clone(),
+                Tracked::new(self.context.shared.meter.topics.of(partition.topic_id)),
+            )
+        });
+        LocalLog { logs: self, partition }
+    }
+
+    /// Forgets a replica whose log is about to be deleted.
+    pub(crate) fn remove(&mut self, partition: &PartitionId) {
+        self.replicas.remove(partition);
+        self.due.report();
+        self.doubts.ending(&mut self.volume, partition, |replica| *replica = Completeness::default());
+    }
+
+    /// Forgets the errors and doubts of replicas that do not exist, and that the metadata does not ask for.
+    pub(crate) fn retain_wanted(&mut self, is_wanted: impl Fn(&PartitionId) -> bool) {
+        self.unopened.retain(|partition, _| is_wanted(partition));
+        self.doubts
+            .retain(|it| is_wanted(it) || self.replicas.contains_key(it) || self.volume.log(it).is_some());
+    }
+
+    pub(crate) fn note_unopened(&mut self, partition: PartitionId, why: String) {
+        self.unopened.insert(partition, why);
+    }
+
+    /// Closes the volume in order.
+    pub(crate) fn close(self) {
+        if let Err(error) = self.volume.close(self.context.cluster_ms()) {
+            tracing::warn!(volume = %self.context.place.path, %error, "the node could not close the volume properly; the next start checks it");
+        }
+    }
+
+    /// `None` if the volume has no such replica.
+    pub(crate) fn local(&mut self, partition: &PartitionId) -> Option<LocalLog<'_>> {
+        self.replicas.contains_key(partition).then_some(LocalLog { logs: self, partition: *partition })
+    }
+
+    /// For a part that walks the replicas.
+    pub(crate) fn split(&mut self) -> (&Context, &mut Volume, &mut Replicas) {
+        (&self.context, &mut self.volume, &mut self.replicas)
+    }
+
+    pub(crate) fn context(&self) -> &Context {
+        &self.context
+    }
+
+    pub(crate) fn volume(&self) -> &Volume {
+        &self.volume
+    }
+
+    pub(crate) fn volume_mut(&mut self) -> &mut Volume {
+        &mut self.volume
+    }
+
+    pub(crate) fn replicas(&self) -> &Replicas {
+        &self.replicas
+    }
+
+    pub(crate) fn doubts(&self) -> &Doubts {
+        &self.doubts
+    }
+
+    pub(crate) fn due(&self) -> &Due {
+        &self.due
+    }
+
+    pub(crate) fn due_mut(&mut self) -> &mut Due {
+        &mut self.due
+    }
+
+    pub(crate) fn tiered(&self) -> &TieredLogs {
+        &self.tiered
+    }
+
+    pub(crate) fn tiered_mut(&mut self) -> &mut TieredLogs {
+        &mut self.tiered
+    }
+
+    pub(crate) fn unopened(&self) -> &BTreeMap<PartitionId, String> {
+        &self.unopened
+    }
+
+    pub(crate) fn controller_bytes(&self) -> u64 {
+        self.controller_bytes
     }
 
     pub(crate) fn now(&self) -> Duration {
@@ -122,12 +216,6 @@ impl LocalLogs {
         self.replicas.get(partition).is_some_and(Replica::syncs) || self.awaits_sync(partition)
     }
 
-    /// Syncs a log, now or by a job. Returns false if that has failed.
-    pub(crate) fn flush(&mut self, partition: &PartitionId) -> bool {
-        let flushed = self.volume.flush(partition);
-        self.has_synced(flushed.map(drop))
-    }
-
     /// Returns whether the sync succeeded. A failed sync is final for the volume.
     pub(crate) fn sync(&mut self, partition: &PartitionId) -> bool {
         let began = self.now();
@@ -145,18 +233,6 @@ impl LocalLogs {
                 false
             }
         }
-    }
-
-    /// Changes a log now, or begins the exclusive job that does it.
-    pub(crate) fn change(&mut self, partition: &PartitionId, change: LogChange) -> Result<(), DiskError> {
-        let log_end = self.volume.log(partition).map(|log| log.log_end);
-        if self.volume.change(partition, change.clone())? == Progress::Done {
-            return Ok(());
-        }
-        let keeps_end =
-            matches!(change, LogChange::Trim(to) | LogChange::Restart { at: to, .. } if Some(to) <= log_end);
-        self.replicas.entry(*partition).and_modify(|replica| replica.is_end_unknown = !keeps_end);
-        Ok(())
     }
 
     /// Returns `end` without the markers directly before it, if these are the last committed ones. They are no lag.

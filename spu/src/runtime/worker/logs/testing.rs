@@ -34,7 +34,7 @@ pub(crate) fn with_one_replica() -> LocalLogs {
         plimsoll_host::memory::MemoryParts::of(1 << 30, None),
     ));
     let context = Context::new(Clock::simulated(0), shared, place, mpsc::channel(1).0, LogBudget::new());
-    let mut logs = LocalLogs::new(context, volume);
+    let mut logs = LocalLogs::new(context, volume, 0);
     logs.adopt(PARTITION);
     logs
 }

@@ -44,11 +44,11 @@ impl OldRecords {
         partition: PartitionId,
         offset: Offset,
     ) -> Option<Duration> {
-        let start = logs.volume.log(&partition)?.log_start;
-        let within = logs.volume.retention().appended_within_ms(&partition, offset)?;
+        let start = logs.volume().log(&partition)?.log_start;
+        let within = logs.volume().retention().appended_within_ms(&partition, offset)?;
         let appended_ms = if offset < start {
             // Evicted records count as evenly spread.
-            let image = logs.context.image();
+            let image = logs.context().image();
             let remote = log_of(&image, &partition)?;
             let all_ms = u128::from(within.end().saturating_sub(remote.first_appended_ms));
             let later = u128::from(start.get() - offset.get());
@@ -64,7 +64,7 @@ impl OldRecords {
             let stamped_ms = lookup.found.and_then(|(_, ms)| ms);
             stamped_ms.map_or(*within.end(), |ms| ms.clamp(*within.start(), *within.end()))
         };
-        Some(Duration::from_millis(logs.context.cluster_ms().saturating_sub(appended_ms)))
+        Some(Duration::from_millis(logs.context().cluster_ms().saturating_sub(appended_ms)))
     }
 
     /// Ends a survey: reads missing timestamps until `deadline`, and forgets those that it did not ask for.
@@ -72,10 +72,11 @@ impl OldRecords {
         self.known = std::mem::take(&mut self.asked);
         for ((partition, _), lookup) in &mut self.known {
             let Some(offset) = lookup.wanted else { continue };
-            if logs.now() < deadline && !logs.volume.read_soon(partition, offset, 1) {
+            if logs.now() < deadline && !logs.volume_mut().read_soon(partition, offset, 1) {
+                let (_, volume, replicas) = logs.split();
                 *lookup = Lookup {
                     wanted: None,
-                    found: Some((offset, credible_time(&mut logs.volume, &logs.replicas, partition, offset))),
+                    found: Some((offset, credible_time(volume, replicas, partition, offset))),
                 };
             }
         }

@@ -31,7 +31,7 @@ pub(super) struct Forecasting {
 impl Forecasting {
     /// Takes a look that comes `since` after the last one. Call it before the survey resets the written bytes.
     pub(super) fn look(&mut self, logs: &LocalLogs, accounts: &mut RoomAccounts, since: Duration) -> Outlook {
-        let facts = logs.volume.facts();
+        let facts = logs.volume().facts();
         let ours = facts.used_bytes + facts.preallocated_bytes + facts.pending_bytes;
         let others =
             facts.drill.is_none().then_some(facts.capacity_bytes as f64 - (facts.free_bytes + ours) as f64);
@@ -39,7 +39,7 @@ impl Forecasting {
         let topics = self.measure(logs, accounts);
         let freeable: u64 = self.freeable.values().sum();
         let room = |level| {
-            (facts.free_bytes + freeable).saturating_sub(logs.volume.space().marks().bytes(level).enter)
+            (facts.free_bytes + freeable).saturating_sub(logs.volume().space().marks().bytes(level).enter)
                 as f64
         };
         let load = VolumeLoad {
@@ -53,7 +53,7 @@ impl Forecasting {
             return Outlook::default();
         }
         self.forecaster.outlook(&load, |expected| {
-            let space = VolumeSpace { free_bytes: facts.free_bytes + freeable, ..space(&logs.volume) };
+            let space = VolumeSpace { free_bytes: facts.free_bytes + freeable, ..space(logs.volume()) };
             accounts.refusals.rule().bytes_until_refusal(accounts.usage.account(), space, &expected)
         })
     }
@@ -69,8 +69,12 @@ impl Forecasting {
         self.freeable.clear();
         let mut topics = BTreeMap::new();
         let mut spare = BTreeMap::new();
-        for (partition, replica) in logs.replicas.iter().filter(|(id, _)| !logs.volume.is_offset_store(id)) {
-            let Some(log) = logs.volume.log(partition).filter(|log| log.log_end.get() > 0) else { continue };
+        for (partition, replica) in
+            logs.replicas().iter().filter(|(id, _)| !logs.volume().is_offset_store(id))
+        {
+            let Some(log) = logs.volume().log(partition).filter(|log| log.log_end.get() > 0) else {
+                continue;
+            };
             // A move ends before it takes the volume to a mark.
             let written =
                 if replica.arrival == v1::Arrival::None { replica.tracked.stored_bytes as f64 } else { 0.0 };
@@ -89,7 +93,7 @@ impl Forecasting {
             let least = spare.entry(partition.topic_id).or_insert(f64::INFINITY);
             *least = least.min(load.kept_max - log.bytes as f64);
         }
-        let image = logs.context.image();
+        let image = logs.context().image();
         let shrinking: BTreeSet<TopicId> = self.kept.keys().map(|partition| partition.topic_id).collect();
         for (id, topic) in &mut topics {
             let change = accounts.usage.account_mut().take_change(*id);
@@ -114,7 +118,7 @@ impl Forecasting {
         replica: &Replica,
     ) -> Option<f64> {
         let account = logs
-            .volume
+            .volume()
             .retention()
             .sealed_account(partition, guard(logs, spill)(&partition, &replica.role))?;
         if account.freeable_bytes > 0 {
@@ -133,8 +137,8 @@ fn shrinks(replica: &Replica) -> bool {
 fn limits(logs: &LocalLogs, partition: &PartitionId, replica: &Replica) -> TopicLoad {
     let retention_s = replica.settings.retention_age_max.map_or(f64::INFINITY, |age| age.as_secs_f64());
     let oldest_ms =
-        logs.volume.log(partition).and_then(|log| logs.volume.appended_ms(partition, log.log_start));
-    let age = Duration::from_millis(oldest_ms.map_or(0, |ms| logs.context.cluster_ms().saturating_sub(ms)));
+        logs.volume().log(partition).and_then(|log| logs.volume().appended_ms(partition, log.log_start));
+    let age = Duration::from_millis(oldest_ms.map_or(0, |ms| logs.context().cluster_ms().saturating_sub(ms)));
     TopicLoad {
         kept_max: replica.settings.retention_bytes_max.map_or(f64::INFINITY, |bytes| bytes as f64),
         retention_s,

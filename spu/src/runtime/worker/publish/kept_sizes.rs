@@ -18,8 +18,8 @@ pub(super) struct KeptSizes {
 impl KeptSizes {
     /// The bytes that the limits will leave in a log. `None` without a size limit.
     pub(super) fn of(&mut self, logs: &LocalLogs, partition: &PartitionId) -> Option<u64> {
-        let in_force = logs.replicas.get(partition)?.settings.retention_bytes_max?;
-        let image = logs.context.image();
+        let in_force = logs.replicas().get(partition)?.settings.retention_bytes_max?;
+        let image = logs.context().image();
         let topic = image.topics.get(&partition.topic_id)?;
         let topic_limit = topic.config.map_or(0, |config| config.retention_topic_bytes);
         if topic_limit == 0 {
@@ -45,7 +45,7 @@ fn expected_share(bytes: u64, average: u64, even_share: u64) -> Option<u64> {
 
 fn average_bytes(logs: &LocalLogs, topic_id: TopicId) -> u64 {
     let [first, last] = [0, u32::MAX].map(|index| PartitionId { topic_id, index });
-    let of_topic = logs.replicas.range(first..=last);
+    let of_topic = logs.replicas().range(first..=last);
     let count = saturate::<u64>(of_topic.clone().count());
     of_topic.map(|(partition, _)| bytes_of(logs, partition)).sum::<u64>() / count.max(1)
 }
@@ -53,7 +53,7 @@ fn average_bytes(logs: &LocalLogs, topic_id: TopicId) -> u64 {
 /// The size of a partition as its limits count it, with the records that only the object store has.
 pub(super) fn bytes_of(logs: &LocalLogs, partition: &PartitionId) -> u64 {
     let evicted = size_of(logs, partition).map_or(0, |remote| remote.evicted_bytes);
-    logs.volume.log(partition).map_or(0, |log| log.bytes) + evicted
+    logs.volume().log(partition).map_or(0, |log| log.bytes) + evicted
 }
 
 #[cfg(test)]

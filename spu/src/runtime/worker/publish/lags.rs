@@ -50,8 +50,8 @@ impl Lags {
     ) -> (ByGroupAndTopic, GroupsAtRisk) {
         let (mut groups, mut unexpected) = (ByGroupAndTopic::new(), ByGroupAndTopic::new());
         let mut sizes = KeptSizes::default();
-        let image = logs.context.image();
-        logs.context.shared.meter.commits.each(&image, logs.context.spu(), |commit| {
+        let image = logs.context().image();
+        logs.context().shared.meter.commits.each(&image, logs.context().spu(), |commit| {
             let Some(lag) = self.measure(logs, commit, &mut sizes, now) else { return };
             let key = (commit.group.clone(), commit.partition.topic_id);
             groups.entry(key.clone()).or_default().add(lag);
@@ -61,7 +61,7 @@ impl Lags {
                 unexpected.entry(key).or_default().add(GroupLag { time, ..lag });
             }
         });
-        for replica in logs.replicas.values_mut() {
+        for replica in logs.split().2.values_mut() {
             replica.tracked.refused = Vec::new();
             replica.tracked.has_followed = matches!(replica.role, Role::Follows(_));
         }
@@ -82,8 +82,8 @@ impl Lags {
         let partition = &commit.partition;
         let counts =
             |replica: &&Replica| matches!(replica.role, Role::Leads(_)) && !replica.tracked.has_followed;
-        let replica = logs.replicas.get(partition).filter(counts)?;
-        let log = logs.volume.log(partition)?;
+        let replica = logs.replicas().get(partition).filter(counts)?;
+        let log = logs.volume().log(partition)?;
         let start = start_of(logs, partition, &log);
         let end = logs.records_end(partition, log.high_watermark);
         let next = commit.offset.max(start);
@@ -121,7 +121,7 @@ impl Lags {
         let seen = Sighting {
             position: commit.offset.get(),
             commit_age: Duration::from_millis(
-                committed_ms.map_or(0, |ms| logs.context.cluster_ms().saturating_sub(ms)),
+                committed_ms.map_or(0, |ms| logs.context().cluster_ms().saturating_sub(ms)),
             ),
             deleted_to: if deletes { start.min(end).get() } else { 0 },
             expired_to: replica.tracked.expired_to.get(),
@@ -136,7 +136,7 @@ impl Lags {
             .or_insert_with(|| Watched { watch: GroupWatch::new(&seen, now), surveyed_at: now });
         watched.surveyed_at = now;
         let risk = watched.watch.judge(&seen, if deletes { &replica.tracked.refused } else { &[] }, now);
-        logs.context.shared.meter.commits.count_lost(&commit.group, risk.newly_lost_records);
+        logs.context().shared.meter.commits.count_lost(&commit.group, risk.newly_lost_records);
         let here = watched.watch.is_stopped().then(|| obstacle_at(logs, partition, &log, next));
         let obstacle = commit.obstacle.max(here.unwrap_or_default());
         Some(GroupLag { loses_in: risk.loses_in, lost_records: risk.lost_records, obstacle, ..lag })
@@ -161,7 +161,7 @@ impl Lags {
 /// The reason why a group has stopped at `next`, as far as the log shows one.
 fn obstacle_at(logs: &LocalLogs, partition: &PartitionId, log: &LogView, next: Offset) -> GroupObstacle {
     let open =
-        logs.volume.transactions(partition).and_then(|log| log.open().map(|open| open.first_offset).min());
+        logs.volume().transactions(partition).and_then(|log| log.open().map(|open| open.first_offset).min());
     // A transaction still blocks the log when a limit has deleted its first records.
     let open = open.map(|first| first.max(start_of(logs, partition, log)));
     if open.and_then(|first| first.get().checked_sub(next.get())).is_some_and(|gap| gap <= GAP_OFFSETS_MAX) {
@@ -176,12 +176,12 @@ fn obstacle_at(logs: &LocalLogs, partition: &PartitionId, log: &LogView, next: O
 /// False for a log that only loses values which newer ones have replaced.
 fn deletes_records(logs: &LocalLogs, partition: &PartitionId, replica: &Replica) -> bool {
     replica.settings.cleaning.is_none_or(|cleaning| cleaning.deletes)
-        && !logs.volume.is_offset_store(partition)
+        && !logs.volume().is_offset_store(partition)
 }
 
 /// Time since the last append.
 fn idle(logs: &LocalLogs, partition: &PartitionId, log: &LogView) -> Option<Duration> {
     let last = Offset::new(log.log_end.get().checked_sub(1)?).ok()?;
-    let appended_ms = logs.volume.appended_ms(partition, last)?;
-    Some(Duration::from_millis(logs.context.cluster_ms().saturating_sub(appended_ms)))
+    let appended_ms = logs.volume().appended_ms(partition, last)?;
+    Some(Duration::from_millis(logs.context().cluster_ms().saturating_sub(appended_ms)))
 }

@@ -94,7 +94,7 @@ impl Publisher {
     /// True if the last view is old, or tells producers something wrong.
     pub(crate) fn is_due(&self, logs: &LocalLogs, now: Duration) -> bool {
         let is_fresh = self.shown_at.is_some_and(|at| now.saturating_sub(at) < FACTS);
-        !(is_fresh && self.view.borrow().shows(logs.volume.level().level, &verdict(logs)))
+        !(is_fresh && self.view.borrow().shows(logs.volume().level().level, &verdict(logs)))
     }
 
     /// Publishes a new view. `complete` adds the facts that other parts of the worker have. `sampled_at` is the
@@ -107,18 +107,18 @@ impl Publisher {
         now: Duration,
         complete: impl FnOnce(&LocalLogs, &mut v1::VolumeFacts),
     ) {
-        let facts = logs.volume.facts();
+        let facts = logs.volume().facts();
         self.shown_at = Some(now);
         if facts.level < DiskLevel::ReadOnly && self.level() >= DiskLevel::ReadOnly {
-            for replica in logs.replicas.values_mut() {
+            for replica in logs.split().2.values_mut() {
                 replica.paused_until = Duration::ZERO;
             }
         }
         let gate = gate(logs, accounts);
         let mut shown = wire_facts(logs, accounts, &facts, now);
-        logs.context.meter().free_space.note(now, &shown);
+        logs.context().meter().free_space.note(now, &shown);
         complete(logs, &mut shown);
-        let is_report_due = logs.due.take_report();
+        let is_report_due = logs.due_mut().take_report();
         let replicas = self.walk_replicas(logs, is_report_due, &mut shown, now);
         let survey = self.surveyor.survey(logs, accounts, now);
         shown.open_transactions.clone_from(&survey.open_transactions);
@@ -135,14 +135,15 @@ impl Publisher {
             replicas,
             survey,
             reserve_bytes: facts.reserve_bytes,
-            unwritten_bytes: logs.volume.unwritten_bytes(),
-            refuses_producers: logs.volume.refuses_producers(),
+            unwritten_bytes: logs.volume().unwritten_bytes(),
+            refuses_producers: logs.volume().refuses_producers(),
             samples_rejected: facts.samples_rejected,
             sampled_at,
         };
         self.view.send_replace(Arc::new(view));
         drop(self.producer_memory.take());
-        self.producer_memory = Some(logs.context.shared.parts.producers.count(logs.volume.producer_bytes()));
+        self.producer_memory =
+            Some(logs.context().shared.parts.producers.count(logs.volume().producer_bytes()));
     }
 
     /// Returns the reports, and fills in the facts that need a look at every replica. Those that are not due stay as they were.
@@ -154,7 +155,8 @@ impl Publisher {
         now: Duration,
     ) -> Arc<Vec<v1::ReplicaReport>> {
         let before = self.view.borrow().clone();
-        let log_count = logs.replicas.len() * if before.level == DiskLevel::Normal { CALM_FACTOR } else { 1 };
+        let log_count =
+            logs.replicas().len() * if before.level == DiskLevel::Normal { CALM_FACTOR } else { 1 };
         let is_urgent = is_report_due || self.reported_at.is_none();
         let begins = |last: &mut Option<Duration>, pause| {
             let is_due = is_urgent || last.is_none_or(|at| now.saturating_sub(at) >= pause);
@@ -186,11 +188,11 @@ fn wire_facts(
     facts: &VolumeFacts,
     now: Duration,
 ) -> v1::VolumeFacts {
-    let mut shown = refusal::wire_facts(&logs.context.place, facts, now);
-    shown.replicas = saturate::<u32>(logs.replicas.len());
-    shown.filesystem = logs.volume.filesystem();
-    shown.controller_bytes = logs.controller_bytes;
-    for (partition, why) in logs.unopened.iter().take(v1::VolumeFacts::UNOPENED_MAX) {
+    let mut shown = refusal::wire_facts(&logs.context().place, facts, now);
+    shown.replicas = saturate::<u32>(logs.replicas().len());
+    shown.filesystem = logs.volume().filesystem();
+    shown.controller_bytes = logs.controller_bytes();
+    for (partition, why) in logs.unopened().iter().take(v1::VolumeFacts::UNOPENED_MAX) {
         let topic_id = partition.topic_id.to_bytes();
         shown.unopened.push(v1::UnopenedReplica { topic_id, partition: partition.index, why: why.clone() });
     }
@@ -200,8 +202,8 @@ fn wire_facts(
         shown.transactional_id_bytes = room.transaction_bytes;
     }
     accounts.show(logs, &mut shown);
-    shown.known_nonces = logs.volume.known_runs().iter().map(|nonce| nonce.to_vec().into()).collect();
-    let marks = logs.volume.space().marks();
+    shown.known_nonces = logs.volume().known_runs().iter().map(|nonce| nonce.to_vec().into()).collect();
+    let marks = logs.volume().space().marks();
     shown.reclaim_enter_bytes = marks.bytes(DiskLevel::Reclaim).enter;
     shown.reclaim_exit_bytes = marks.bytes(DiskLevel::Reclaim).exit;
     shown.throttle_enter_bytes = marks.bytes(DiskLevel::Throttle).enter;
@@ -211,13 +213,13 @@ fn wire_facts(
 }
 
 fn leaders(logs: &LocalLogs) -> u32 {
-    let leaders = logs.replicas.values().filter(|replica| matches!(replica.role, Role::Leads(_)));
+    let leaders = logs.replicas().values().filter(|replica| matches!(replica.role, Role::Leads(_)));
     saturate::<u32>(leaders.count())
 }
 
 /// The answer that the smallest batch would get.
 fn verdict(logs: &LocalLogs) -> Verdict {
-    logs.volume.admit(WriteClass::Produce, 1, Duration::ZERO)
+    logs.volume().admit(WriteClass::Produce, 1, Duration::ZERO)
 }
 
 fn gate(logs: &LocalLogs, accounts: &RoomAccounts) -> Gate {
@@ -226,7 +228,7 @@ fn gate(logs: &LocalLogs, accounts: &RoomAccounts) -> Gate {
         Verdict::Delay { .. } => Gate::Slow,
         Verdict::Refuse(refusal) => Gate::Shut {
             detail: Box::new(accounts.refused(logs, refusal)),
-            hold_until: logs.volume.facts().hold_until,
+            hold_until: logs.volume().facts().hold_until,
         },
     }
 }
@@ -234,7 +236,7 @@ fn gate(logs: &LocalLogs, accounts: &RoomAccounts) -> Gate {
 /// The replicas that have been stopped for longest, and the number of all stopped replicas.
 fn stopped_replicas(logs: &LocalLogs, now: Duration) -> (Vec<v1::StoppedReplica>, u32) {
     let mut stopped: Vec<_> = logs
-        .replicas
+        .replicas()
         .iter()
         .filter(|(_, replica)| replica.arrival != v1::Arrival::Future)
         .filter_map(|(partition, replica)| Some((replica.stopped_at, partition, replica.stopped()?)))
@@ -261,14 +263,14 @@ fn stopped_replicas(logs: &LocalLogs, now: Duration) -> (Vec<v1::StoppedReplica>
 /// The controllers take a directory for an older copy of itself if this total is lower after a restart. So
 /// the reports are due whenever a log becomes shorter or is deleted.
 fn log_ends_total(logs: &LocalLogs) -> u64 {
-    let ends = logs.volume.log_ends().filter(|(partition, _)| logs.replicas.contains_key(partition));
+    let ends = logs.volume().log_ends().filter(|(partition, _)| logs.replicas().contains_key(partition));
     ends.fold(0, |total, (_, end)| total.wrapping_add(end.get()))
 }
 
 fn reports(logs: &LocalLogs, freeable: &BTreeMap<PartitionId, u64>) -> Vec<v1::ReplicaReport> {
-    let volume_id = logs.context.place.volume.to_bytes();
+    let volume_id = logs.context().place.volume.to_bytes();
     let report = |partition: &PartitionId| {
-        let log = logs.volume.log(partition)?;
+        let log = logs.volume().log(partition)?;
         // Records beyond the durable end do not count after a failed sync.
         let log_end = if log.sync_failed { log.durable_end } else { log.log_end };
         Some(v1::ReplicaReport {
@@ -280,19 +282,19 @@ fn reports(logs: &LocalLogs, freeable: &BTreeMap<PartitionId, u64>) -> Vec<v1::R
             cache_lost: doubts::is_uncertain(logs, partition),
             is_damaged: false,
             known_epoch: log.last_epoch.map_or(0, |epoch| epoch.0),
-            area_bytes: logs.volume.offsets_room(partition).map_or(0, |room| room.size.bytes),
+            area_bytes: logs.volume().offsets_room(partition).map_or(0, |room| room.size.bytes),
             first_appended_ms: logs
-                .volume
+                .volume()
                 .appended_ms(partition, log.log_start)
                 .filter(|_| log.log_start < log_end),
-            lost_end: logs.doubts.of(partition).has_lost_end(),
+            lost_end: logs.doubts().of(partition).has_lost_end(),
             volume_id: volume_id.clone(),
             bytes: log.bytes + log.preallocated_bytes,
             freeable_bytes: freeable.get(partition).map_or(0, |bytes| log.bytes.min(*bytes)),
         })
     };
-    let opened = logs.volume.partitions();
-    let unopened = logs.volume.unread_partitions();
+    let opened = logs.volume().partitions();
+    let unopened = logs.volume().unread_partitions();
     let unopened = unopened.iter().map(v1::ReplicaReport::unopened);
     let unopened = unopened.map(|report| v1::ReplicaReport { volume_id: volume_id.clone(), ..report });
     opened.iter().filter_map(report).chain(unopened).collect()

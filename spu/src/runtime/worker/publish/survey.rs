@@ -18,8 +18,8 @@ use crate::forecast::Outlook;
 use crate::runtime::meter::history::Extent;
 use crate::runtime::meter::survey::Survey;
 use crate::runtime::worker::accounts::RoomAccounts;
-use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::replica::{Replica, Role};
+use crate::runtime::worker::logs::{LocalLog, LocalLogs};
 
 /// Shortest pause between two surveys.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ impl Surveyor {
         now: Duration,
     ) -> Arc<Survey> {
         let since = self.at.map(|at| now.saturating_sub(at));
-        if since.is_none_or(|since| since >= pause_between_walks(logs.replicas.len() * WALKS, PAUSE)) {
+        if since.is_none_or(|since| since >= pause_between_walks(logs.replicas().len() * WALKS, PAUSE)) {
             self.at = Some(now);
             self.learn_commits(logs);
             find_oldest(logs);
@@ -69,16 +69,16 @@ impl Surveyor {
     }
 
     fn learn_commits(&mut self, logs: &LocalLogs) {
-        let led = logs.replicas.iter().filter(|(_, replica)| matches!(replica.role, Role::Leads(_)));
-        let stores = led.map(|(partition, _)| *partition).filter(|id| logs.volume.is_offset_store(id));
+        let led = logs.replicas().iter().filter(|(_, replica)| matches!(replica.role, Role::Leads(_)));
+        let stores = led.map(|(partition, _)| *partition).filter(|id| logs.volume().is_offset_store(id));
         let stores: BTreeSet<PartitionId> = stores.collect();
-        let (commits, image) = (&logs.context.shared.meter.commits, logs.context.image());
+        let (commits, image) = (&logs.context().shared.meter.commits, logs.context().image());
         self.offsets_led.difference(&stores).for_each(|partition| commits.forget(*partition));
         for partition in &stores {
-            let is_crowded = logs.volume.offsets_room(partition).is_some_and(|room| room.is_crowded);
-            match logs.volume.offsets(partition) {
+            let is_crowded = logs.volume().offsets_room(partition).is_some_and(|room| room.is_crowded);
+            match logs.volume().offsets(partition) {
                 Some(table) => {
-                    commits.learn(*partition, table, is_crowded, &image, logs.context.cluster_ms())
+                    commits.learn(*partition, table, is_crowded, &image, logs.context().cluster_ms())
                 }
                 None => commits.forget(*partition),
             }
@@ -89,10 +89,12 @@ impl Surveyor {
 
 fn look(logs: &mut LocalLogs, now: Duration, since: Duration) -> Survey {
     let mut survey = Survey::default();
-    let image = logs.context.image();
-    let me = logs.context.spu();
-    for (partition, replica) in &mut logs.replicas {
-        let Some(log) = logs.volume.log(partition) else { continue };
+    let image = logs.context().image();
+    let me = logs.context().spu();
+    let tiered: BTreeSet<PartitionId> = logs.tiered().partitions().copied().collect();
+    let (_, volume, replicas) = logs.split();
+    for (partition, replica) in replicas {
+        let Some(log) = volume.log(partition) else { continue };
         let high_watermark = match &replica.role {
             Role::Leads(leader) => leader.high_watermark(),
             Role::Follows(_) | Role::Idle => log.high_watermark,
@@ -104,7 +106,7 @@ fn look(logs: &mut LocalLogs, now: Duration, since: Duration) -> Survey {
             tracked.forget_times();
         }
         // Groups also read records that only the object store has.
-        let start = if logs.tiered.has(partition) { Offset::ZERO } else { log.log_start };
+        let start = if tiered.contains(partition) { Offset::ZERO } else { log.log_start };
         tracked.surveyed(Extent { start, high_watermark, log_end: log.log_end }, now, since);
         let topic = survey.topics.entry(partition.topic_id).or_default();
         topic.replicas += 1;
@@ -127,10 +129,10 @@ fn look(logs: &mut LocalLogs, now: Duration, since: Duration) -> Survey {
 
 /// The oldest open transaction of each partition that is led here, if it is old.
 fn open_transactions(logs: &LocalLogs) -> Vec<v1::OpenTransaction> {
-    let now_ms = logs.context.cluster_ms();
+    let now_ms = logs.context().cluster_ms();
     let oldest_of = |(partition, replica): (&PartitionId, &Replica)| {
         let Role::Leads(leader) = &replica.role else { return None };
-        let open = logs.volume.transactions(partition)?.open().min_by_key(|open| open.first_offset)?;
+        let open = logs.volume().transactions(partition)?.open().min_by_key(|open| open.first_offset)?;
         Some(v1::OpenTransaction {
             topic_id: partition.topic_id.to_bytes(),
             partition: partition.index,
@@ -141,7 +143,7 @@ fn open_transactions(logs: &LocalLogs) -> Vec<v1::OpenTransaction> {
             held_offsets: leader.high_watermark().get().saturating_sub(open.first_offset.get()),
         })
     };
-    let mut oldest: Vec<_> = logs.replicas.iter().filter_map(oldest_of).collect();
+    let mut oldest: Vec<_> = logs.replicas().iter().filter_map(oldest_of).collect();
     oldest.sort_by_key(|open| Reverse(open.age_ms));
     oldest.truncate(v1::VolumeFacts::OPEN_TRANSACTIONS_MAX);
     oldest
@@ -150,10 +152,10 @@ fn open_transactions(logs: &LocalLogs) -> Vec<v1::OpenTransaction> {
 /// Reads the time of the first record of logs whose start has moved.
 fn find_oldest(logs: &mut LocalLogs) {
     let unknown: Vec<PartitionId> =
-        logs.replicas.keys().copied().filter(|id| without_oldest(logs, id).is_some()).collect();
+        logs.replicas().keys().copied().filter(|id| without_oldest(logs, id).is_some()).collect();
     let ends = logs.now() + READING_MAX;
     for partition in unknown {
-        find_oldest_of(logs, partition);
+        logs.local(&partition).iter_mut().for_each(find_oldest_of);
         if logs.now() >= ends {
             return;
         }
@@ -162,19 +164,18 @@ fn find_oldest(logs: &mut LocalLogs) {
 
 /// Returns the log if this node leads it, and does not know the time of its first record.
 fn without_oldest(logs: &LocalLogs, partition: &PartitionId) -> Option<LogView> {
-    let replica = logs.replicas.get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
-    let log = logs.volume.log(partition).filter(|_| !logs.volume.is_offset_store(partition))?;
+    let replica = logs.replicas().get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
+    let log = logs.volume().log(partition).filter(|_| !logs.volume().is_offset_store(partition))?;
     let known = replica.tracked.knows_oldest(log.log_start);
     (!known && log.log_start < log.high_watermark).then_some(log)
 }
 
-pub(crate) fn find_oldest_of(logs: &mut LocalLogs, partition: PartitionId) {
-    let Some(log) = without_oldest(logs, &partition) else { return };
-    if logs.volume.read_soon(&partition, log.log_start, 1) {
+pub(crate) fn find_oldest_of(local: &mut LocalLog<'_>) {
+    let partition = local.partition();
+    let Some(log) = without_oldest(local, &partition) else { return };
+    if local.volume_mut().read_soon(&partition, log.log_start, 1) {
         return;
     }
-    let ms = timestamp_at(&mut logs.volume, &partition, log.log_start);
-    if let Some(replica) = logs.replicas.get_mut(&partition) {
-        replica.tracked.found_oldest(log.log_start, ms);
-    }
+    let ms = timestamp_at(local.volume_mut(), &partition, log.log_start);
+    local.replica_mut().tracked.found_oldest(log.log_start, ms);
 }

@@ -33,16 +33,16 @@ pub(super) fn facts<'a>(
         asked_at: queued.asked_at,
         deadline: queued.deadline,
         leader,
-        lease_runs: logs.context.lease_runs(),
+        lease_runs: logs.context().lease_runs(),
         is_with_job: is_with_job(logs, partition),
-        is_read_only: logs.volume.level().level >= DiskLevel::ReadOnly,
-        topic_full: accounts.kept.refusal_of(&logs.context, partition),
+        is_read_only: logs.volume().level().level >= DiskLevel::ReadOnly,
+        topic_full: accounts.kept.refusal_of(logs.context(), partition),
         topic_refused: accounts.refusal_of(logs, partition, job.batch.size()),
         is_refusal_new: accounts.refusals.is_new(partition.topic_id, now),
         waits_for_upload: waits_for_upload(logs, &accounts.spill, partition),
         uncommitted_bytes: accounts.usage.uncommitted_bytes(partition),
         admits_uncommitted: accounts.usage.admits_uncommitted(logs, partition, can_commit),
-        waiting_acks: logs.replicas.get(partition).map_or(0, |replica| replica.waiting_acks.len()),
+        waiting_acks: logs.replicas().get(partition).map_or(0, |replica| replica.waiting_acks.len()),
     }
 }
 
@@ -54,15 +54,15 @@ pub(super) fn in_words(
     cause: RefusalCause,
 ) -> ErrorDetail {
     let partition = &job.partition;
-    let hint = || Shared::hint(&logs.context.image(), partition);
+    let hint = || Shared::hint(&logs.context().image(), partition);
     match cause {
         RefusalCause::Given(detail) => *detail,
-        RefusalCause::NotLeader => refusal::not_leader(partition, hint(), logs.context.spu()),
+        RefusalCause::NotLeader => logs.context().not_leader(partition),
         RefusalCause::StaleEpoch(current) => refusal::stale_epoch(job.leader_epoch.0, current.0, hint()),
         RefusalCause::Leader(why) => of_leader(logs, accounts, partition, why),
         RefusalCause::TopicRefused(figures) => {
-            let cause = logs.volume.level().disk_cause();
-            let disk = logs.context.place.detail(&logs.volume.facts(), cause, job.batch.size());
+            let cause = logs.volume().level().disk_cause();
+            let disk = logs.context().place.detail(&logs.volume().facts(), cause, job.batch.size());
             refused_topic(logs, accounts, partition, disk, &figures)
         }
         RefusalCause::TopicRefusedBy(follower) => on_follower(logs, accounts, partition, follower),
@@ -98,7 +98,7 @@ fn on_follower(
     partition: &PartitionId,
     follower: SpuId,
 ) -> ErrorDetail {
-    let image = logs.context.image();
+    let image = logs.context().image();
     let volume = || {
         let replica = image.partition(partition)?.replicas.iter().find(|it| it.spu_id == follower.0)?;
         let volume_id = VolumeId::from_slice(&replica.volume_id).ok()?.to_bytes();
@@ -123,7 +123,7 @@ fn refused_topic(
     disk: v1::DiskDetail,
     reason: &str,
 ) -> ErrorDetail {
-    let image = logs.context.image();
+    let image = logs.context().image();
     let topic = image.topics.get(&partition.topic_id).map(|topic| topic.name.clone());
     let topic = topic.unwrap_or_else(|| partition.topic_id.to_string());
     let clients = accounts.usage.account().clients_of(partition.topic_id);

@@ -158,7 +158,7 @@ impl Appends {
 
     /// Time from which the pace allows the next append. `None` until the disk has taken more.
     fn next_append_at(&self, logs: &LocalLogs) -> Option<Duration> {
-        self.pace.next_at(logs.volume.backlog())
+        self.pace.next_at(logs.volume().backlog())
     }
 
     /// The pace is the same for held batches and for new ones.
@@ -217,15 +217,22 @@ impl Appends {
         if !self.verifier.passes(logs, &queued.job)? {
             return Err(NotAppended::Waits(WaitReason::Coordinator));
         }
-        queued.job.batch.set_append_time(logs.context.clock.wall_ms());
+        queued.job.batch.set_append_time(logs.context().clock.wall_ms());
         if begins_job(logs, &queued.job)? {
             return Err(NotAppended::Waits(WaitReason::Job));
         }
         let job = &queued.job;
         let now = logs.now();
         let waited = now.saturating_sub(queued.asked_at);
-        let wall_ms = logs.context.cluster_ms();
-        match logs.volume.append_checked(&job.partition, &job.batch, job.leader_epoch, waited, now, wall_ms) {
+        let wall_ms = logs.context().cluster_ms();
+        match logs.volume_mut().append_checked(
+            &job.partition,
+            &job.batch,
+            job.leader_epoch,
+            waited,
+            now,
+            wall_ms,
+        ) {
             Ok(appended) => Ok(appended),
             Err(AppendError::Later { retry_after }) => {
                 self.look_again_at = now + retry_after;
@@ -245,7 +252,7 @@ impl Appends {
         match reason {
             WaitReason::Log => {
                 let seat =
-                    logs.context.shared.waiting_room.enter(job.partition.topic_id, job.batch.bytes().len());
+                    logs.context().shared.waiting_room.enter(job.partition.topic_id, job.batch.bytes().len());
                 seat.map(Some).ok_or_else(refusal::too_many_waiting)
             }
             WaitReason::Coordinator if self.waiting.load(reason).batches >= UNVERIFIED_MAX => {
@@ -265,7 +272,7 @@ impl Appends {
         queued: QueuedProduce,
         mut detail: ErrorDetail,
     ) {
-        if let Some(repeated) = logs.volume.appended_before(&queued.job.partition, &queued.job.batch) {
+        if let Some(repeated) = logs.volume().appended_before(&queued.job.partition, &queued.job.batch) {
             // The metadata may name another leader shortly before this replica steps down.
             if detail.leader.is_none() && stands_by(logs, &queued.job) {
                 return self.await_ack(logs, accounts, acks, queued, repeated);
@@ -276,7 +283,7 @@ impl Appends {
         if detail.reason() == v1::Reason::TopicFull {
             accounts.kept.note_refusal(queued.job.partition.topic_id, logs.now());
         }
-        logs.context.meter().refused.count(&detail);
+        logs.context().meter().refused.count(&detail);
         drop(queued.reply.send(produce_response::Result::Error(detail)));
     }
 
@@ -289,11 +296,12 @@ impl Appends {
         appended: Appended,
     ) {
         let QueuedProduce { job, deadline, reply, .. } = queued;
-        logs.due.settle(job.partition);
         accounts.note(logs, job.partition);
 
         let now = logs.now();
-        let Some(replica) = logs.replicas.get_mut(&job.partition) else { return };
+        let Some(local) = &mut logs.local(&job.partition) else { return };
+        local.settle_soon();
+        let (_, volume, replica) = local.split();
         if !appended.duplicate {
             let records = appended.end_offset.get().saturating_sub(appended.base_offset.get());
             replica.tracked.took(job.batch.size(), records);
@@ -301,7 +309,7 @@ impl Appends {
             if matches!(&replica.role, Role::Leads(leader) if !leader.term().peers.is_empty()) {
                 self.fresh.add(job.partition, replica.epoch, &job.batch, appended);
             }
-            self.pace.took(job.batch.size(), logs.volume.backlog(), now);
+            self.pace.took(job.batch.size(), volume.backlog(), now);
         }
         let token = AckToken {
             base: appended.base_offset,
@@ -320,7 +328,7 @@ impl Appends {
             }
         }
         match wanted {
-            Acks::All | Acks::Unspecified => acks.await_in_sync(logs, job.partition, deadline, token),
+            Acks::All | Acks::Unspecified => acks.await_in_sync(local, deadline, token),
             Acks::Leader if replica.syncs() => replica.waiting_syncs.push(token),
             Acks::Leader => acknowledge(logs, &job.partition, token, v1::AckMeaning::Leader, 1),
             Acks::None => acknowledge(logs, &job.partition, token, v1::AckMeaning::None, 0),
@@ -330,7 +338,7 @@ impl Appends {
 
 /// True while a job has this log or creates it.
 pub(crate) fn is_with_job(logs: &LocalLogs, partition: &PartitionId) -> bool {
-    logs.volume.is_lent(partition) || logs.due.is_being_created(partition)
+    logs.volume().is_lent(partition) || logs.due().is_being_created(partition)
 }
 
 /// Returns whether this node may acknowledge a batch that is already in the log. The replica must lead in
@@ -338,11 +346,11 @@ pub(crate) fn is_with_job(logs: &LocalLogs, partition: &PartitionId) -> bool {
 /// the in-sync set must also be large enough. The batch is then acknowledged once the high watermark has
 /// reached it, like any append.
 fn stands_by(logs: &LocalLogs, job: &ProduceJob) -> bool {
-    let Some(replica) = logs.replicas.get(&job.partition) else { return false };
+    let Some(replica) = logs.replicas().get(&job.partition) else { return false };
     let Role::Leads(leader) = &replica.role else { return false };
     let all = matches!(job.acks, Acks::All | Acks::Unspecified);
     leader.term().epoch == job.leader_epoch
-        && logs.context.lease_runs()
+        && logs.context().lease_runs()
         && !doubts::is_uncertain(logs, &job.partition)
         && (!all || leader.acknowledges())
         && replica.waiting_acks.len() < WAITING_ACKS_MAX
@@ -351,13 +359,17 @@ fn stands_by(logs: &LocalLogs, job: &ProduceJob) -> bool {
 /// Begins the job that prepares the log for this batch, if one is needed.
 fn begins_job(logs: &mut LocalLogs, job: &ProduceJob) -> Result<bool, ErrorDetail> {
     let now = logs.now();
-    let wall_ms = logs.context.cluster_ms();
+    let wall_ms = logs.context().cluster_ms();
     let Some(mirrored) = job.batch.mirrored() else {
-        return Ok(logs.volume.prepare_soon(&job.partition, job.batch.size(), now, wall_ms));
+        return Ok(logs.volume_mut().prepare_soon(&job.partition, job.batch.size(), now, wall_ms));
     };
-    logs.context.shared.source_epochs.admit(&logs.context.image(), job.partition, mirrored.source_epoch)?;
+    logs.context().shared.source_epochs.admit(
+        &logs.context().image(),
+        job.partition,
+        mirrored.source_epoch,
+    )?;
     let copied = Copied { batches: job.batch.bytes().clone(), appended_ms: mirrored.appended_ms };
-    Ok(logs.volume.prepare_copy_soon(&job.partition, &copied, now, wall_ms))
+    Ok(logs.volume_mut().prepare_copy_soon(&job.partition, &copied, now, wall_ms))
 }
 
 fn refused_by_volume(
@@ -376,16 +388,16 @@ fn refused_by_volume(
             ErrorDetail::not_written(v1::Reason::ExpectationFailed, error.to_string())
         }
         AppendError::OutOfSpace(shortage) => {
-            let leader = Shared::hint(&logs.context.image(), partition);
+            let leader = Shared::hint(&logs.context().image(), partition);
             let mut detail = accounts.refused(logs, Refusal::Full(shortage));
             if let Some(reason) = accounts.refusals.reason_of(partition.topic_id) {
                 detail.message += &format!("; this topic needs more room than others: {reason}");
             }
-            detail.led_by(leader.filter(|leader| leader.spu_id != logs.context.spu().0))
+            detail.led_by(leader.filter(|leader| leader.spu_id != logs.context().spu().0))
         }
         other => {
-            let log_start = logs.volume.log(partition).map_or(0, |log| log.log_start.get());
-            ErrorDetail { log_start, ..logs.context.place.append_error(&other, &logs.volume.facts()) }
+            let log_start = logs.volume().log(partition).map_or(0, |log| log.log_start.get());
+            ErrorDetail { log_start, ..logs.context().place.append_error(&other, &logs.volume().facts()) }
         }
     }
 }

@@ -108,7 +108,8 @@ impl Offsets {
         match stored {
             Ok(Appended { base_offset: base, end_offset: end, .. }) => {
                 let token = AckToken::internal(base, end, work.reply);
-                acks.await_in_sync(logs, work.led.partition, work.deadline, token);
+                let Some(local) = &mut logs.local(&work.led.partition) else { return };
+                acks.await_in_sync(local, work.deadline, token);
             }
             Err(OffsetsError::Busy) if self.may_hold(&work, arrived, logs.now()) => {
                 self.hold(work, arrived);
@@ -124,13 +125,18 @@ impl Offsets {
         changes: &[Change],
     ) -> Result<Appended, OffsetsError> {
         self.lead_growth(logs, led);
-        let (now, wall_ms) = (logs.now(), logs.context.cluster_ms());
-        let stored =
-            logs.volume.offset_stores_mut().commit(&led.partition, changes, led.leader_epoch, now, wall_ms);
+        let (now, wall_ms) = (logs.now(), logs.context().cluster_ms());
+        let stored = logs.volume_mut().offset_stores_mut().commit(
+            &led.partition,
+            changes,
+            led.leader_epoch,
+            now,
+            wall_ms,
+        );
         if stored.is_err() {
             logs.check_failed();
             // A snapshot may have been appended before the refusal.
-            logs.due.settle(led.partition);
+            logs.due_mut().settle(led.partition);
         }
         stored
     }
@@ -144,11 +150,11 @@ impl Offsets {
         self.sizes.retain(|_, (_, at)| now.saturating_sub(*at) < HEARD_WITHIN);
         let held = std::mem::take(&mut self.held);
         let led = |(partition, _): (PartitionId, StoreRoom)| {
-            let Role::Leads(leader) = &logs.replicas.get(&partition)?.role else { return None };
+            let Role::Leads(leader) = &logs.replicas().get(&partition)?.role else { return None };
             let led = LedOffsets { partition, leader_epoch: leader.term().epoch };
-            (!logs.volume.is_lent(&partition) && leads_offsets(logs, &led).is_ok()).then_some(led)
+            (!logs.volume().is_lent(&partition) && leads_offsets(logs, &led).is_ok()).then_some(led)
         };
-        for led in logs.volume.offsets_rooms().filter_map(led).collect::<Vec<_>>() {
+        for led in logs.volume().offsets_rooms().filter_map(led).collect::<Vec<_>>() {
             self.lead_growth(logs, &led);
         }
         for (work, arrived) in held {
@@ -158,19 +164,21 @@ impl Offsets {
 
     /// Tells the volume the sizes of the followers, so that it can decide about the size of the store.
     fn lead_growth(&self, logs: &mut LocalLogs, led: &LedOffsets) {
-        let role = logs.replicas.get(&led.partition).map(|replica| &replica.role);
-        let (Some(Role::Leads(leader)), Some(room)) = (role, logs.volume.offsets_room(&led.partition)) else {
+        let role = logs.replicas().get(&led.partition).map(|replica| &replica.role);
+        let (Some(Role::Leads(leader)), Some(room)) = (role, logs.volume().offsets_room(&led.partition))
+        else {
             return;
         };
         let followers = leader.term().peers.keys().map(|spu| (*spu, leader.counts(*spu)));
         let least = self.least(led.partition, followers, room.needed_bytes);
-        match logs.volume.offset_stores_mut().lead_growth(
+        let wall_ms = logs.context().cluster_ms();
+        match logs.volume_mut().offset_stores_mut().lead_growth(
             &led.partition,
             least,
             led.leader_epoch,
-            logs.context.cluster_ms(),
+            wall_ms,
         ) {
-            Ok(true) => logs.due.settle(led.partition),
+            Ok(true) => logs.due_mut().settle(led.partition),
             Ok(false) => {}
             // The next call tries again.
             Err(_) => logs.check_failed(),
@@ -183,7 +191,7 @@ pub(crate) fn on_read_offsets(logs: &mut LocalLogs, acks: &mut Acknowledger, wor
     if let Err(detail) = leads_offsets(logs, &led).and_then(|()| doubts::check_end(logs, &led.partition)) {
         return drop(committed.send(produce_response::Result::Error(detail)));
     }
-    let (Some(table), Some(log)) = (logs.volume.offsets(&led.partition), logs.volume.log(&led.partition))
+    let (Some(table), Some(log)) = (logs.volume().offsets(&led.partition), logs.volume().log(&led.partition))
     else {
         let detail = offsets_error(logs, &OffsetsError::Append(AppendError::NotFound));
         return drop(committed.send(produce_response::Result::Error(detail)));
@@ -199,21 +207,21 @@ pub(crate) fn on_read_offsets(logs: &mut LocalLogs, acks: &mut Acknowledger, wor
     // The answer counts once everything that was read is committed.
     let end = log.log_end;
     let token = AckToken::internal(end, end, committed);
-    let reached = match logs.replicas.get(&led.partition).map(|replica| &replica.role) {
+    let reached = match logs.replicas().get(&led.partition).map(|replica| &replica.role) {
         Some(Role::Leads(leader)) => leader.high_watermark() >= end,
         Some(Role::Idle | Role::Follows(_)) | None => false,
     };
     if reached {
         acknowledge(logs, &led.partition, token, v1::AckMeaning::Synced, 1);
-    } else {
-        acks.await_in_sync(logs, led.partition, deadline, token);
+    } else if let Some(local) = &mut logs.local(&led.partition) {
+        acks.await_in_sync(local, deadline, token);
     }
 }
 
 /// Checks that a group still has the state that the caller has seen.
 fn check_seen(logs: &LocalLogs, work: &StoreOffsets) -> Result<(), ErrorDetail> {
     let Some(Condition { group, holds }) = &work.condition else { return Ok(()) };
-    let kept = logs.volume.offsets(&work.led.partition).and_then(|table| table.group(group));
+    let kept = logs.volume().offsets(&work.led.partition).and_then(|table| table.group(group));
     if holds(kept) {
         return Ok(());
     }
@@ -223,10 +231,10 @@ fn check_seen(logs: &LocalLogs, work: &StoreOffsets) -> Result<(), ErrorDetail> 
 
 /// Checks that this replica leads in that epoch and may still commit.
 fn leads_offsets(logs: &LocalLogs, led: &LedOffsets) -> Result<(), ErrorDetail> {
-    let image = logs.context.image();
+    let image = logs.context().image();
     let hint = || Shared::hint(&image, &led.partition);
-    let not_leader = || refusal::not_leader(&led.partition, hint(), logs.context.spu());
-    let replica = logs.replicas.get(&led.partition).ok_or_else(not_leader)?;
+    let not_leader = || refusal::not_leader(&led.partition, hint(), logs.context().spu());
+    let replica = logs.replicas().get(&led.partition).ok_or_else(not_leader)?;
     let Role::Leads(leader) = &replica.role else { return Err(not_leader()) };
     let epoch = leader.term().epoch;
     if epoch != led.leader_epoch {
@@ -235,7 +243,7 @@ fn leads_offsets(logs: &LocalLogs, led: &LedOffsets) -> Result<(), ErrorDetail> 
     if replica.waiting_acks.len() >= WAITING_MAX {
         return Err(refusal::busy("commits wait for the in-sync replicas"));
     }
-    let lease_runs = logs.context.lease_runs();
+    let lease_runs = logs.context().lease_runs();
     // A commit needs enough in-sync members and also a running lease. Without the lease, another node may
     // lead by now.
     leader.admit(Acks::All, lease_runs).map_err(refusal::produce_refusal)?;
@@ -268,12 +276,12 @@ fn offsets_error(logs: &LocalLogs, error: &OffsetsError) -> ErrorDetail {
             ErrorDetail::not_written(Reason::NoLeader, "the node has not created the log of offsets yet")
                 .retry_after(Duration::from_millis(200))
         }
-        OffsetsError::Append(error) => logs.context.place.append_error(error, &logs.volume.facts()),
+        OffsetsError::Append(error) => logs.context().place.append_error(error, &logs.volume().facts()),
     }
 }
 
 /// The figures of the fullest store of this volume.
 pub(crate) fn fullest_offsets(logs: &LocalLogs) -> Option<StoreRoom> {
-    let rooms = logs.volume.offsets_rooms().map(|(_, room)| room);
+    let rooms = logs.volume().offsets_rooms().map(|(_, room)| room);
     rooms.max_by_key(|room| room.keys_bytes.saturating_mul(1000) / room.keys_limit_bytes.max(1))
 }

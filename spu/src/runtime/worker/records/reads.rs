@@ -19,6 +19,7 @@ use crate::runtime::refusal;
 use crate::runtime::request::{FetchFrom, FetchJob, Fetched, ListOffsetsJob};
 use crate::runtime::shared::Shared;
 use crate::runtime::shared::memory::SHRUNK_BYTES;
+use crate::runtime::worker::logs::LocalLog;
 use crate::runtime::worker::logs::remote::{first_offset, size_of, uploaded};
 use crate::runtime::worker::logs::replica::Role;
 use crate::runtime::worker::logs::{LocalLogs, doubts};
@@ -128,7 +129,7 @@ impl Reads {
             // Sending fails if the consumer has disconnected. The same applies below.
             Outcome::Answer(answer) => {
                 let asked_at = deadline.saturating_sub(job.wait_max);
-                logs.context.meter().fetched(logs.now().saturating_sub(asked_at));
+                logs.context().meter().fetched(logs.now().saturating_sub(asked_at));
                 drop(reply.send(answer));
             }
             Outcome::AtEnd { from, readable } if deadline <= now => drop(reply.send(at_end(from, readable))),
@@ -143,9 +144,10 @@ impl Reads {
 
     /// Called when the high watermark has moved, or a job has read records. Answers the consumers that no longer need
     /// to wait.
-    pub(crate) fn serve(&mut self, logs: &mut LocalLogs, partition: &PartitionId) {
+    pub(crate) fn serve(&mut self, local: &mut LocalLog<'_>) {
+        let partition = &local.partition();
         for waiter in self.take(partition) {
-            match read(logs, &waiter.job, waiter.is_admitted, Some(waiter.from)) {
+            match read_local(local, &waiter.job, waiter.is_admitted, Some(waiter.from)) {
                 Outcome::Answer(answer) => drop(waiter.reply.send(answer)),
                 Outcome::AtEnd { .. } | Outcome::OnDisk { .. } => self.wait(waiter),
             }
@@ -199,7 +201,19 @@ impl Reads {
 }
 
 fn read(logs: &mut LocalLogs, job: &FetchJob, is_admitted: bool, resume: Option<Offset>) -> Outcome {
-    let readable = match readable(logs, &job.partition, job.any_replica, job.leader_epoch) {
+    match &mut logs.local(&job.partition) {
+        Some(local) => read_local(local, job, is_admitted, resume),
+        None => Outcome::Answer(Err(logs.context().not_leader(&job.partition))),
+    }
+}
+
+fn read_local(
+    local: &mut LocalLog<'_>,
+    job: &FetchJob,
+    is_admitted: bool,
+    resume: Option<Offset>,
+) -> Outcome {
+    let readable = match readable(local, &job.partition, job.any_replica, job.leader_epoch) {
         Ok(readable) => readable,
         Err(detail) => return Outcome::Answer(Err(detail)),
     };
@@ -217,15 +231,13 @@ fn read(logs: &mut LocalLogs, job: &FetchJob, is_admitted: bool, resume: Option<
         },
     };
     if from < readable.log.log_start {
-        if let Some(replica) = logs.replicas.get_mut(&job.partition) {
-            replica.tracked.refuse_read(from, readable.log.log_start);
-        }
+        local.replica_mut().tracked.refuse_read(from, readable.log.log_start);
         let detail = refusal::trimmed(from, readable.log.log_start, readable.log.log_end);
         return Outcome::Answer(Err(detail));
     }
     if readable.leads && from > readable.log.log_end {
         // Another replica may have these records. Kafka's consumers would reset their position for "out of range".
-        if let Err(detail) = doubts::check_end(logs, &job.partition) {
+        if let Err(detail) = doubts::check_end(local, &job.partition) {
             return Outcome::Answer(Err(detail));
         }
         let detail = refusal::not_available(
@@ -242,22 +254,23 @@ fn read(logs: &mut LocalLogs, job: &FetchJob, is_admitted: bool, resume: Option<
     if from < readable.local_start {
         return Outcome::Answer(readable.not_local(from));
     }
-    if logs.volume.read_soon(&job.partition, from, job.bytes_max) {
+    if local.volume_mut().read_soon(&job.partition, from, job.bytes_max) {
         return Outcome::OnDisk { from };
     }
-    let answers = &logs.context.shared.parts.answers;
+    let (context, volume, _) = local.split();
+    let answers = &context.shared.parts.answers;
     let mut bytes_max = job.bytes_max;
     if !is_admitted && !answers.has_room() {
         bytes_max = bytes_max.min(SHRUNK_BYTES);
-        let bytes = logs.volume.read_size(&job.partition, from, bytes_max).unwrap_or(bytes_max);
+        let bytes = volume.read_size(&job.partition, from, bytes_max).unwrap_or(bytes_max);
         if answers.try_take(bytes).is_none() {
             return Outcome::Answer(Ok(Fetched { lacking_bytes: bytes, ..readable.nothing_from(from) }));
         }
     }
-    match logs.volume.read(&job.partition, from, end, bytes_max) {
+    match volume.read(&job.partition, from, end, bytes_max) {
         Ok(batches) => {
             let CommittedRead { batches, aborted, is_undecided } =
-                match logs.volume.transactions(&job.partition).filter(|_| job.read_committed) {
+                match volume.transactions(&job.partition).filter(|_| job.read_committed) {
                     Some(log) => log.committed_read(batches),
                     None => CommittedRead { batches, aborted: Vec::new(), is_undecided: false },
                 };
@@ -272,8 +285,8 @@ fn read(logs: &mut LocalLogs, job: &FetchJob, is_admitted: bool, resume: Option<
             Outcome::Answer(readable.not_local(from))
         }
         Err(error) => {
-            logs.check_failed();
-            Outcome::Answer(Err(logs.context.place.read_error(&error, Some(readable.log))))
+            local.check_failed();
+            Outcome::Answer(Err(local.context().place.read_error(&error, Some(readable.log))))
         }
     }
 }
@@ -284,16 +297,16 @@ fn readable(
     any_replica: bool,
     leader_epoch: Option<LeaderEpoch>,
 ) -> Result<Readable, ErrorDetail> {
-    let image = logs.context.image();
+    let image = logs.context().image();
     let hint = || Shared::hint(&image, partition);
-    let not_leader = || refusal::not_leader(partition, hint(), logs.context.spu());
-    let replica = logs.replicas.get(partition).ok_or_else(not_leader)?;
-    let log = logs.volume.log(partition).ok_or_else(not_leader)?;
+    let not_leader = || logs.context().not_leader(partition);
+    let replica = logs.replicas().get(partition).ok_or_else(not_leader)?;
+    let log = logs.volume().log(partition).ok_or_else(not_leader)?;
     let remote = uploaded(logs, &image, partition);
     let (local_start, remote_end) = (log.log_start, offset(remote.map_or(0, |remote| remote.end)));
     let log =
         LogView { log_start: first_offset(remote, &log, matches!(replica.role, Role::Leads(_))), ..log };
-    let stable = |end| logs.volume.transactions(partition).map_or(Some(end), |log| log.stable_end(end));
+    let stable = |end| logs.volume().transactions(partition).map_or(Some(end), |log| log.stable_end(end));
     match &replica.role {
         Role::Leads(leader) => {
             let epoch = leader.term().epoch;
@@ -335,7 +348,7 @@ pub(crate) fn list_offsets(
     job: &ListOffsetsJob,
 ) -> Result<v1::ListOffsetsResponse, ErrorDetail> {
     if job.timestamp_ms.is_some() {
-        logs.volume.take_back(&job.partition);
+        logs.volume_mut().take_back(&job.partition);
     }
     let readable = readable(logs, &job.partition, job.any_replica, None)?;
     let latest = readable.latest.ok_or_else(|| unconfirmed(readable))?;
@@ -347,8 +360,8 @@ pub(crate) fn list_offsets(
             return Err(refusal::remote(UNTOLD));
         }
         Some(time) => {
-            let found = logs.volume.offset_at(&job.partition, time);
-            found.map_err(|error| logs.context.place.read_error(&error, Some(readable.log)))?
+            let found = logs.volume_mut().offset_at(&job.partition, time);
+            found.map_err(|error| logs.context().place.read_error(&error, Some(readable.log)))?
         }
     };
     Ok(v1::ListOffsetsResponse {
@@ -361,8 +374,8 @@ pub(crate) fn list_offsets(
             .map(|at| at.max(readable.log.log_start))
             .filter(|at| *at < latest)
             .map(Offset::get),
-        spu_id: logs.context.spu().0,
-        incarnation: logs.context.incarnation().map_or(0, |incarnation| incarnation.0),
+        spu_id: logs.context().spu().0,
+        incarnation: logs.context().incarnation().map_or(0, |incarnation| incarnation.0),
         bytes: readable.log.bytes,
         remote: size_of(logs, &job.partition),
         last_stable_offset: readable.stable.map(Offset::get),
@@ -378,11 +391,11 @@ pub(crate) fn delete_records(
     to: Option<Offset>,
 ) -> Result<Deletion, ErrorDetail> {
     let readable = readable(logs, partition, false, None)?;
-    if logs.volume.is_offset_store(partition) {
+    if logs.volume().is_offset_store(partition) {
         let why = "the system deletes the records of its own topics";
         return Err(ErrorDetail::not_written(Reason::InvalidTopic, why));
     }
-    if !logs.context.lease_runs() {
+    if !logs.context().lease_runs() {
         return Err(refusal::produce_refusal(ProduceRefusal::LeaseRanOut));
     }
     let committed = readable.latest.ok_or_else(|| unconfirmed(readable))?;
@@ -391,16 +404,17 @@ pub(crate) fn delete_records(
         let why = "only committed records can be deleted";
         return Err(refusal::not_available(to, readable.log.log_start, committed, why));
     }
-    if let Err(error) = logs.volume.delete_records(partition, to) {
+    if let Err(error) = logs.volume_mut().delete_records(partition, to) {
         // The log start has moved nevertheless. The next trim removes the files that are left.
-        logs.context.report_disk_error("delete records", &error);
+        logs.context().report_disk_error("delete records", &error);
         logs.check_failed();
     }
-    let Some(start) = logs.volume.log(partition).map(|log| log.log_start).filter(|start| *start >= to) else {
+    let Some(start) = logs.volume().log(partition).map(|log| log.log_start).filter(|start| *start >= to)
+    else {
         return Ok(Deletion::Later(to));
     };
-    let is_unsynced = logs.volume.durable_start(partition) < Some(to);
-    let mut awaited = Vec::from_iter(is_unsynced.then(|| logs.context.spu()));
+    let is_unsynced = logs.volume().durable_start(partition) < Some(to);
+    let mut awaited = Vec::from_iter(is_unsynced.then(|| logs.context().spu()));
     if let Some(leader) = logs.leader_mut(partition) {
         leader.on_deletion(to);
         awaited.extend(leader.members_before(to));
@@ -453,7 +467,7 @@ mod tests {
             reads.on_fetch(&mut logs, job, false, wait_max, reply);
             answer
         });
-        reads.serve(&mut logs, &PARTITION);
+        reads.serve(&mut logs.local(&PARTITION).unwrap());
         assert_eq!((reads.count, reads.next_deadline()), (3, Some(second)));
         drop(gone);
         reads.answer_late(&mut logs, second);

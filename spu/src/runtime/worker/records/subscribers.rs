@@ -20,7 +20,7 @@ struct Visible {
 
 impl Visible {
     fn of(logs: &LocalLogs, partition: &PartitionId) -> Option<Self> {
-        let (replica, log) = logs.replicas.get(partition).zip(logs.volume.log(partition))?;
+        let (replica, log) = logs.replicas().get(partition).zip(logs.volume().log(partition))?;
         let (epoch, leads) = (replica.epoch, matches!(replica.role, Role::Leads(_)));
         Some(Self { log_start: log.log_start, high_watermark: log.high_watermark, epoch, leads })
     }

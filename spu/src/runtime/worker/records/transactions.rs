@@ -48,9 +48,9 @@ impl Verifier {
             let why = "a batch of a transaction needs its transactional id, and acks=all";
             ErrorDetail::not_written(Reason::InvalidArgument, why)
         })?;
-        let open = logs.volume.transactions(&job.partition).and_then(|log| log.open_of(writer.producer));
+        let open = logs.volume().transactions(&job.partition).and_then(|log| log.open_of(writer.producer));
         let is_known = open.is_some_and(|open| open.epoch == writer.epoch)
-            || logs.volume.appended_before(&job.partition, &job.batch).is_some();
+            || logs.volume().appended_before(&job.partition, &job.batch).is_some();
         match self.verified.on_batch(writer, is_known) {
             Passage::Free => Ok(true),
             Passage::Held => Ok(false),
@@ -67,7 +67,7 @@ impl Verifier {
                     answer,
                 };
                 // Without a place in the queue, the question is dropped together with `answer`.
-                drop(logs.context.shared.verifications.get().map(|queue| queue.try_send(question)));
+                drop(logs.context().shared.verifications.get().map(|queue| queue.try_send(question)));
                 self.answers.push(Box::pin(async move {
                     let why = "the coordinator of the transaction did not answer";
                     let silent = |_| {
@@ -87,7 +87,7 @@ impl Verifier {
 
     /// Takes the answer of a coordinator. Returns the refusal, if the batches of that writer must not be appended.
     pub(crate) fn on_answer(&mut self, logs: &LocalLogs, (writer, answer): Answer) -> Option<ErrorDetail> {
-        let log = logs.volume.transactions(&writer.partition);
+        let log = logs.volume().transactions(&writer.partition);
         let number = answer.as_ref().ok().map(|serial| Marker::number_of(*serial));
         let is_over =
             |number: &u32| log.is_some_and(|log| log.is_over(writer.producer, writer.epoch, *number));
@@ -105,7 +105,7 @@ impl Verifier {
     pub(crate) fn tick(&mut self, logs: &LocalLogs) {
         self.verified.retain_led(|writer| leader_of(logs, &writer.partition, writer.leader_epoch).is_ok());
         self.overtaken.retain(|(partition, producer), (first_offset, _)| {
-            let open = logs.volume.transactions(partition).and_then(|log| log.open_of(*producer));
+            let open = logs.volume().transactions(partition).and_then(|log| log.open_of(*producer));
             open.is_some_and(|open| open.first_offset == *first_offset)
         });
     }
@@ -131,7 +131,8 @@ impl Verifier {
             Err(detail) => return drop(reply.send(Err(detail))),
         };
         drop(reply.send(Ok(unmarked)));
-        acks.await_in_sync(logs, partition, deadline, AckToken::internal(end, end, committed));
+        let Some(local) = &mut logs.local(&partition) else { return };
+        acks.await_in_sync(local, deadline, AckToken::internal(end, end, committed));
     }
 
     /// Returns the offset that the high watermark must reach, and the proof that is still needed if no marker was written.
@@ -151,9 +152,9 @@ impl Verifier {
         let is_open = log.open_of(marker.producer).is_some();
         // In a mirrored log, a marker would take the offset of a record.
         let is_foreign = self.is_foreign(*partition, log, marker)
-            || is_mirrored(&logs.context.image(), partition.topic_id);
+            || is_mirrored(&logs.context().image(), partition.topic_id);
         let is_over = log.is_over(marker.producer, marker.epoch, marker.number);
-        let (now, wall_ms) = (logs.now(), logs.context.cluster_ms());
+        let (now, wall_ms) = (logs.now(), logs.context().cluster_ms());
         logs.leader_mut(partition).into_iter().for_each(|leader| leader.expect_marker(now));
         let is_forced = matches!(ending, Ending::Forced { .. });
         if is_over || !(self.verified.on_marker(*partition, &marker) || is_forced) {
@@ -161,10 +162,10 @@ impl Verifier {
         }
         // No follower holds room for a marker that ends nothing. A full one would commit nothing behind it.
         if (is_open || has_room) && !is_foreign {
-            match logs.volume.append_marker(partition, marker, epoch, now, wall_ms) {
+            match logs.volume_mut().append_marker(partition, marker, epoch, now, wall_ms) {
                 Ok(appended) => return Ok((appended.map_or(last_end, |at| at.end_offset), None)),
                 Err(AppendError::OutOfSpace(_) | AppendError::Later { .. }) if !is_open => {}
-                Err(error) => return Err(logs.context.place.append_error(&error, &logs.volume.facts())),
+                Err(error) => return Err(logs.context().place.append_error(&error, &logs.volume().facts())),
             }
         }
         let leader = leader_of(logs, partition, epoch)?;
@@ -175,7 +176,7 @@ impl Verifier {
             return Err(ErrorDetail::not_written(Reason::NotEnoughInSync, why).retry_after(RETRY_AFTER));
         }
         let members = leader.term().peers.keys().copied().filter(|spu| leader.counts(*spu)).collect();
-        let log_end = logs.volume.log(partition).map(|log| log.log_end);
+        let log_end = logs.volume().log(partition).map(|log| log.log_end);
         let unmarked = Unmarked { members, log_end: log_end.filter(|_| leader.is_in_doubt()) };
         Ok((last_end, Some(unmarked)))
     }
@@ -198,18 +199,16 @@ fn leader_of<'a>(
     partition: &PartitionId,
     epoch: LeaderEpoch,
 ) -> Result<&'a Leader, ErrorDetail> {
-    let hint = || Shared::hint(&logs.context.image(), partition);
-    match logs.replicas.get(partition).map(|replica| &replica.role) {
+    let hint = || Shared::hint(&logs.context().image(), partition);
+    match logs.replicas().get(partition).map(|replica| &replica.role) {
         Some(Role::Leads(leader)) if leader.term().epoch == epoch => Ok(leader),
         Some(Role::Leads(leader)) => Err(refusal::stale_epoch(epoch.0, leader.term().epoch.0, hint())),
-        Some(Role::Idle | Role::Follows(_)) | None => {
-            Err(refusal::not_leader(partition, hint(), logs.context.spu()))
-        }
+        Some(Role::Idle | Role::Follows(_)) | None => Err(logs.context().not_leader(partition)),
     }
 }
 
 fn certain<'a>(logs: &'a LocalLogs, partition: &PartitionId) -> Result<TransactionView<'a>, ErrorDetail> {
-    match logs.volume.transactions(partition) {
+    match logs.volume().transactions(partition) {
         Some(log) if log.is_certain() => Ok(log),
         Some(_) => Err(refusal::transactions_unknown()),
         None => Err(ErrorDetail::not_written(
@@ -237,7 +236,7 @@ pub(crate) fn producers(
     partition: &PartitionId,
     any_replica: bool,
 ) -> Result<Vec<KnownProducer>, ErrorDetail> {
-    let epoch = logs.replicas.get(partition).map(|replica| replica.epoch);
+    let epoch = logs.replicas().get(partition).map(|replica| replica.epoch);
     if !any_replica || epoch.is_none() {
         leader_of(logs, partition, epoch.unwrap_or_default())?;
     }

@@ -49,9 +49,9 @@ impl Uploads {
         if now < self.next_look_at {
             return;
         }
-        let image = logs.context.image();
+        let image = logs.context().image();
         let mut summary = v1::VolumeRemote::default();
-        let tiered: Vec<PartitionId> = logs.tiered.partitions().copied().collect();
+        let tiered: Vec<PartitionId> = logs.tiered().partitions().copied().collect();
         for partition in &tiered {
             look(logs, &image, partition, &mut summary, now);
         }
@@ -59,8 +59,8 @@ impl Uploads {
             look_at_copy(logs, copied, &image, partition);
         }
         summary.spilling_topic_ids = spill.review(logs, &image, now).iter().map(|id| id.to_bytes()).collect();
-        summary.other_backups.clone_from(&logs.context.shared.remote.other_backups.borrow());
-        let obstacle = logs.context.shared.remote.recovery_obstacle.borrow().clone();
+        summary.other_backups.clone_from(&logs.context().shared.remote.other_backups.borrow());
+        let obstacle = logs.context().shared.remote.recovery_obstacle.borrow().clone();
         summary.recovery_obstacle = obstacle.map(|detail| detail.message).unwrap_or_default();
         summary.stopped_job = stopped_job(logs).unwrap_or_default();
         if !summary.stopped_job.is_empty() && self.summary.stopped_job.is_empty() {
@@ -73,9 +73,9 @@ impl Uploads {
 
     /// The figures of the volume for heartbeats. `None` if it has nothing to do with an object store.
     pub(crate) fn facts(&self, logs: &LocalLogs) -> Option<v1::VolumeRemote> {
-        let failure = logs.context.shared.remote.failure.borrow().clone();
+        let failure = logs.context().shared.remote.failure.borrow().clone();
         let is_concerned = failure.is_some()
-            || logs.tiered.partitions().len() > 0
+            || logs.tiered().partitions().len() > 0
             || self.summary != v1::VolumeRemote::default();
         is_concerned
             .then(|| v1::VolumeRemote { failure: failure.unwrap_or_default(), ..self.summary.clone() })
@@ -85,14 +85,14 @@ impl Uploads {
 /// A job of the node, or the eviction of a tiered log, that a violated rule has stopped.
 fn stopped_job(logs: &LocalLogs) -> Option<String> {
     let eviction = |partition: &PartitionId| {
-        let rule = match logs.tiered.violation(partition) {
+        let rule = match logs.tiered().violation(partition) {
             Some(violation) => violation.to_string(),
-            None => logs.volume.uploads(partition, Offset::ZERO)?.eviction_violation()?.to_owned(),
+            None => logs.volume().uploads(partition, Offset::ZERO)?.eviction_violation()?.to_owned(),
         };
         Some(format!("the eviction of {partition}: {rule}"))
     };
-    let of_node = logs.context.shared.remote.tier().and_then(|tier| tier.store.stopped_job());
-    of_node.or_else(|| logs.tiered.partitions().find_map(eviction))
+    let of_node = logs.context().shared.remote.tier().and_then(|tier| tier.store.stopped_job());
+    of_node.or_else(|| logs.tiered().partitions().find_map(eviction))
 }
 
 fn look(
@@ -102,27 +102,28 @@ fn look(
     summary: &mut v1::VolumeRemote,
     now: Duration,
 ) -> Option<()> {
-    let (remote, log) = (log_of(image, partition)?, logs.volume.log(partition)?);
-    let shared = &logs.context.shared;
-    summary.local_bytes += log.bytes;
-    let before = logs.tiered.progress(partition)?;
-    let waited = before.waits_since.filter(|_| before.end == remote.end);
-    logs.tiered.note_progress(*partition, Progress { end: remote.end, waits_since: None });
+    let (remote, log) = (log_of(image, partition)?, logs.volume().log(partition)?);
 
-    let (behind_bytes, behind) = logs.volume.uploads(partition, remote.covered_to())?.behind();
+    summary.local_bytes += log.bytes;
+    let before = logs.tiered().progress(partition)?;
+    let waited = before.waits_since.filter(|_| before.end == remote.end);
+    logs.tiered_mut().note_progress(*partition, Progress { end: remote.end, waits_since: None });
+
+    let (behind_bytes, behind) = logs.volume().uploads(partition, remote.covered_to())?.behind();
     let waits_since = (behind_bytes > 0 && !is_paused(image, partition)).then(|| waited.unwrap_or(now));
-    logs.tiered.note_progress(*partition, Progress { end: remote.end, waits_since });
+    logs.tiered_mut().note_progress(*partition, Progress { end: remote.end, waits_since });
     let local = local(logs, image, partition)?;
     summary.bytes += remote.bytes;
     summary.behind_bytes += behind_bytes;
     summary.behind_ms = summary.behind_ms.max(millis(behind));
     if local.is_due(own_folder(image)) {
-        shared.remote.wake((*partition, 0));
+        logs.context().shared.remote.wake((*partition, 0));
     }
-    let replica = logs.replicas.get_mut(partition)?;
+    let (context, _, replicas) = logs.split();
+    let replica = replicas.get_mut(partition)?;
     if remote.is_empty() && local.start > remote.start {
         // Retention has deleted records before their upload. Followers learn from the entry that they are gone.
-        shared.remote.propose((*partition, replica.epoch), local.start, None);
+        context.shared.remote.propose((*partition, replica.epoch), local.start, None);
     } else if remote.start < local.start {
         replica
             .tracked
@@ -139,13 +140,13 @@ fn look_at_copy(
     image: &MetadataImage,
     partition: PartitionId,
 ) -> Option<()> {
-    let (local, remote) = (local(logs, image, &partition)?, &logs.context.shared.remote);
+    let (local, remote) = (local(logs, image, &partition)?, &logs.context().shared.remote);
     if local.is_due(own_folder(image)) {
         remote.wake((partition, 0));
     }
     let store = image.object_store.as_ref().filter(|_| local.start > local.remote.start)?;
-    let replica = logs.replicas.get(&partition).filter(|_| local.copy.is_some())?;
-    let now_ms = logs.context.shared.time.borrow().ms_at(logs.now())?;
+    let replica = logs.replicas().get(&partition).filter(|_| local.copy.is_some())?;
+    let now_ms = logs.context().shared.time.borrow().ms_at(logs.now())?;
     let age = Duration::from_millis(now_ms.saturating_sub(local.remote.first_appended_ms));
     let is_too_old = replica.settings.retention_age_max.is_some_and(|max| age > max);
     let told = store.fault.as_ref().map(v1::ObjectStoreFault::kind).unwrap_or_default();
@@ -167,18 +168,18 @@ fn is_paused(image: &MetadataImage, partition: &PartitionId) -> bool {
 
 /// `None` unless this replica leads.
 pub(crate) fn state_of(logs: &LocalLogs, partition: &PartitionId) -> Option<Local> {
-    local(logs, &logs.context.image(), partition)
+    local(logs, &logs.context().image(), partition)
 }
 
 fn local(logs: &LocalLogs, image: &MetadataImage, partition: &PartitionId) -> Option<Local> {
-    let replica = logs.replicas.get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
-    let (copy, log) = (copy_of(image, partition), logs.volume.log(partition)?);
+    let replica = logs.replicas().get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
+    let (copy, log) = (copy_of(image, partition), logs.volume().log(partition)?);
     let remote = copy.or_else(|| log_of(image, partition))?;
-    let uploads = logs.volume.uploads(partition, remote.covered_to())?;
+    let uploads = logs.volume().uploads(partition, remote.covered_to())?;
     let settled_to = if is_paused(image, partition) {
         0
     } else {
-        logs.volume.transactions(partition)?.settled_end().get()
+        logs.volume().transactions(partition)?.settled_end().get()
     };
     let (start, due_to) = (log.log_start.get(), uploads.due_to().get().min(settled_to));
     let local = Local {
@@ -191,7 +192,7 @@ fn local(logs: &LocalLogs, image: &MetadataImage, partition: &PartitionId) -> Op
     };
     if copy.is_some() {
         let (dropped_to, replaced_to) =
-            (logs.volume.cleaned(partition).dropped_to.get(), uploads.replaced_to().get());
+            (logs.volume().cleaned(partition).dropped_to.get(), uploads.replaced_to().get());
         let copy =
             Some(CopySource { bytes: log.bytes, dropped_to, replaced_to, replaced_when_read: replaced_to });
         let of_limit = replica.settings.retention_bytes_max.map_or(u64::MAX, |max| max / COPIED_EARLY_PARTS);
@@ -204,7 +205,7 @@ fn local(logs: &LocalLogs, image: &MetadataImage, partition: &PartitionId) -> Op
             age_ms_max: replica.settings.retention_age_max.map(millis),
             bytes_max: replica.settings.retention_bytes_max,
             waiting_bytes: uploads.waiting_bytes(),
-            now_ms: logs.context.shared.time.borrow().ms_at(logs.now()),
+            now_ms: logs.context().shared.time.borrow().ms_at(logs.now()),
         },
         ..local
     })
@@ -212,21 +213,21 @@ fn local(logs: &LocalLogs, image: &MetadataImage, partition: &PartitionId) -> Op
 
 /// Reads settled records, with the transactions among them that were aborted.
 pub(crate) fn read(logs: &mut LocalLogs, partition: &PartitionId, offsets: Range<Offset>) -> Piece {
-    let settled = logs.volume.transactions(partition).map_or(Offset::ZERO, |log| log.settled_end());
+    let settled = logs.volume().transactions(partition).map_or(Offset::ZERO, |log| log.settled_end());
     if logs.leader(partition).is_none() || offsets.end > settled {
         return Piece::Later;
     }
-    match logs.volume.read(partition, offsets.start, offsets.end, BLOCK_BYTES) {
+    match logs.volume_mut().read(partition, offsets.start, offsets.end, BLOCK_BYTES) {
         Ok(batches) => {
             // The read may have found damage, after which the log no longer knows its transactions.
-            let Some(log) = logs.volume.transactions(partition).filter(|log| log.is_certain()) else {
+            let Some(log) = logs.volume().transactions(partition).filter(|log| log.is_certain()) else {
                 return Piece::Later;
             };
             let read = log.committed_read(batches);
             Piece::Batches {
                 batches: read.batches,
                 aborted: read.aborted.iter().map(aborted_to_wire).collect(),
-                appended_ms: logs.volume.appended_ms(partition, offsets.start),
+                appended_ms: logs.volume().appended_ms(partition, offsets.start),
             }
         }
         Err(ReadError::OffsetTrimmed { log_start: to, .. } | ReadError::Lost { to, .. }) => {
@@ -243,25 +244,25 @@ pub(crate) fn read(logs: &mut LocalLogs, partition: &PartitionId, offsets: Range
 /// and so does a leader that lacks followers with room.
 pub(crate) fn waits_for_upload(logs: &LocalLogs, spill: &Spill, partition: &PartitionId) -> bool {
     let waits = || {
-        let progress = logs.tiered.progress(partition);
+        let progress = logs.tiered().progress(partition);
         if progress.is_none() && !spill.is_awaited(partition.topic_id, logs.now()) {
             return None;
         }
-        let replica = logs.replicas.get(partition)?;
+        let replica = logs.replicas().get(partition)?;
         let Role::Leads(leader) = &replica.role else { return None };
         let uploaded_to = replica.settings.tiering.map_or(Offset::ZERO, |tiering| tiering.uploaded_to);
-        let uploads = logs.volume.uploads(partition, uploaded_to)?;
+        let uploads = logs.volume().uploads(partition, uploaded_to)?;
         let is_stalled = || {
             progress.and_then(|it| it.waits_since).is_some_and(|since| logs.now() >= since + STALLED_AFTER)
         };
         Some(
             (uploads.is_short() || leader.has_throttled_member())
-                && logs.volume.level().level < DiskLevel::ReadOnly
+                && logs.volume().level().level < DiskLevel::ReadOnly
                 && leader.admit(v1::Acks::All, true).is_ok()
                 && (progress.is_none() || uploads.behind().0 > 0)
                 && !is_stalled()
-                && !is_paused(&logs.context.image(), partition)
-                && logs.context.shared.remote.failure.borrow().is_none(),
+                && !is_paused(&logs.context().image(), partition)
+                && logs.context().shared.remote.failure.borrow().is_none(),
         )
     };
     waits().unwrap_or(false)

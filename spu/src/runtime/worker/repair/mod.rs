@@ -81,7 +81,7 @@ impl Repairs {
     /// Notes that a replica lacks records. `met` is true if a reader met the damage.
     pub(crate) fn add(&mut self, logs: &LocalLogs, partition: PartitionId, met: bool) {
         let now = logs.now();
-        if logs.volume.is_offset_store(&partition) {
+        if logs.volume().is_offset_store(&partition) {
             return;
         }
         let damage = self.damaged.entry(partition).or_insert(Damage {
@@ -101,7 +101,7 @@ impl Repairs {
     /// returns no error.
     pub(crate) fn find_unreported(&mut self, logs: &LocalLogs, watched: &[PartitionId]) {
         let is_new = |partition: &&PartitionId| {
-            let lacks = logs.volume.log(partition).is_some_and(|log| log.damaged);
+            let lacks = logs.volume().log(partition).is_some_and(|log| log.damaged);
             lacks && !self.damaged.contains_key(*partition)
         };
         let found: Vec<_> = watched.iter().filter(is_new).copied().collect();
@@ -122,19 +122,19 @@ impl Repairs {
     pub(crate) fn lacking(&self, logs: &LocalLogs) -> Option<Lacking> {
         let now = logs.now();
         let due = self.damaged.iter().filter(|(_, damage)| damage.not_before <= now);
-        let ranges = due.filter_map(|(id, damage)| Some((id, damage, next_range(&logs.volume, id)?)));
+        let ranges = due.filter_map(|(id, damage)| Some((id, damage, next_range(logs.volume(), id)?)));
         let ranges = ranges.filter(|(id, damage, range)| {
-            damage.lost_not_before <= now || !logs.volume.is_lost(id, range.from)
+            damage.lost_not_before <= now || !logs.volume().is_lost(id, range.from)
         });
         let (partition, damage, range) =
             ranges.min_by_key(|(id, damage, _)| (damage.met_at.is_none(), damage.met_at, **id))?;
-        let image = logs.context.image();
+        let image = logs.context().image();
         let info = image.partition(partition)?;
         let mut others: Vec<SpuId> = info
             .replicas
             .iter()
             .map(|at| SpuId(at.spu_id))
-            .filter(|spu| *spu != logs.context.spu() || logs.is_future(partition))
+            .filter(|spu| *spu != logs.context().spu() || logs.is_future(partition))
             .collect();
         others.sort_by_key(|spu| spu.0 != info.leader);
         Some(Lacking {
@@ -142,7 +142,7 @@ impl Repairs {
             from: damage.end_from.unwrap_or(range.from),
             to: range.to,
             whole: damage.end_from.is_some(),
-            cleaned: logs.volume.cleaned(partition),
+            cleaned: logs.volume().cleaned(partition),
             others: others.into_iter().map(|spu| (spu, image.address(spu).map(str::to_owned))).collect(),
         })
     }
@@ -167,17 +167,17 @@ impl Repairs {
             }
             RepairAnswer::Batches(copied) => {
                 let bytes = copied.batches.len();
-                let repaired = logs.volume.repairs().write(partition, copied, now);
+                let repaired = logs.volume_mut().repairs().write(partition, copied, now);
                 if matches!(repaired, Ok(Progress::InJob)) {
                     self.under_way = Some(Repair { lacking, bytes, reply });
                     return;
                 }
                 self.repaired(logs, &lacking, bytes, repaired.map(drop))
             }
-            RepairAnswer::Trimmed(to) => match logs.volume.trim_head(partition, to) {
+            RepairAnswer::Trimmed(to) => match logs.volume_mut().trim_head(partition, to) {
                 Ok(_) => (Duration::ZERO, MendingStop::Unspecified),
                 Err(error) => {
-                    logs.context.report_disk_error("the replica can't repair its missing records", &error);
+                    logs.context().report_disk_error("the replica can't repair its missing records", &error);
                     (FAILED_PAUSE, MendingStop::Refused)
                 }
             },
@@ -202,9 +202,9 @@ impl Repairs {
 
     fn go_on(&mut self, logs: &mut LocalLogs, partition: &PartitionId, pause: Duration, stop: MendingStop) {
         let now = logs.now();
-        if logs.volume.damaged(partition).next().is_none() {
+        if logs.volume().damaged(partition).next().is_none() {
             if self.damaged.remove(partition).is_some() {
-                logs.context.tell(
+                logs.context().tell(
                     partition,
                     "the replica is complete again; it copied its missing records from other replicas",
                 );
@@ -235,12 +235,13 @@ impl Repairs {
             }
             Err(error) => {
                 if lacking.whole {
-                    self.give_all_up(&logs.context, &mut logs.volume, partition);
+                    let (context, volume, _) = logs.split();
+                    self.give_all_up(context, volume, partition);
                 }
                 if matches!(error, AppendError::OutOfSpace { .. }) {
                     return (FAILED_PAUSE, MendingStop::NoRoom);
                 }
-                logs.context.report(
+                logs.context().report(
                     partition.to_string(),
                     "the replica can't repair its missing records",
                     &error.to_string(),
@@ -253,11 +254,12 @@ impl Repairs {
     fn give_up(&mut self, logs: &mut LocalLogs, lacking: &Lacking, next: Option<Offset>) -> Duration {
         let partition = &lacking.partition;
         let to = next.unwrap_or(lacking.to).min(lacking.to);
-        if logs.volume.repairs().reread(partition, lacking.from) {
+        if logs.volume_mut().repairs().reread(partition, lacking.from) {
             return Duration::ZERO;
         }
         if lacking.whole {
-            self.give_all_up(&logs.context, &mut logs.volume, partition);
+            let (context, volume, _) = logs.split();
+            self.give_all_up(context, volume, partition);
             return LOST_PAUSE;
         }
         if let Some(leader) = logs.leader_mut(partition).filter(|leader| leader.is_uncommitted(lacking.from))
@@ -267,11 +269,11 @@ impl Repairs {
             leader.on_gap(Some(lacking.from));
             return UNANSWERED_PAUSE;
         }
-        if logs.volume.is_lost(partition, lacking.from) {
+        if logs.volume().is_lost(partition, lacking.from) {
             return LOST_PAUSE;
         }
-        if logs.volume.repairs().give_up(partition, lacking.from, to, true) {
-            self.count_lost(&logs.context, partition, lacking.from, to);
+        if logs.volume_mut().repairs().give_up(partition, lacking.from, to, true) {
+            self.count_lost(logs.context(), partition, lacking.from, to);
             // Another copy may have some of the records behind `to`.
             return if to < lacking.to { Duration::ZERO } else { LOST_PAUSE };
         }
@@ -309,9 +311,9 @@ impl Repairs {
 
     /// Damaged replicas for the heartbeat, leaders first, and their total number.
     fn damaged_replicas(&self, logs: &LocalLogs, now: Duration) -> (Vec<v1::DamagedReplica>, u32) {
-        let image = logs.context.image();
+        let image = logs.context().image();
         let leads = |partition: &PartitionId| {
-            image.partition(partition).is_some_and(|info| info.leader == logs.context.spu().0)
+            image.partition(partition).is_some_and(|info| info.leader == logs.context().spu().0)
         };
         let shown = |partition: &PartitionId, from: Offset, to: Offset| v1::DamagedReplica {
             topic_id: partition.topic_id.to_bytes(),
@@ -325,13 +327,14 @@ impl Repairs {
             .damaged
             .iter()
             .filter_map(|(partition, damage)| {
-                let range = next_range(&logs.volume, partition)?;
+                let range = next_range(logs.volume(), partition)?;
                 let records = |range: DamagedRange| range.to.get().saturating_sub(range.from.get());
-                let undecided = logs.volume.transactions(partition).map_or(0, |log| log.undecided().count());
+                let undecided =
+                    logs.volume().transactions(partition).map_or(0, |log| log.undecided().count());
                 Some(v1::DamagedReplica {
                     undecided_transactions: saturate::<u32>(undecided),
-                    lost: logs.volume.is_lost(partition, range.from),
-                    lacking_records: logs.volume.damaged(partition).map(records).sum(),
+                    lost: logs.volume().is_lost(partition, range.from),
+                    lacking_records: logs.volume().damaged(partition).map(records).sum(),
                     damaged_ms: millis(now.saturating_sub(damage.found_at)),
                     stop: damage.stop.into(),
                     ..shown(partition, range.from, range.to)
@@ -340,9 +343,9 @@ impl Repairs {
             .collect();
         // A copy that may lack its last records should not lead while another copy is complete. So report it
         // as damaged, too.
-        damaged.extend(logs.doubts.yielding().filter(|partition| !logs.is_future(partition)).filter_map(
+        damaged.extend(logs.doubts().yielding().filter(|partition| !logs.is_future(partition)).filter_map(
             |partition| {
-                let end = logs.volume.log(partition)?.log_end;
+                let end = logs.volume().log(partition)?.log_end;
                 Some(shown(partition, end, end))
             },
         ));

@@ -17,9 +17,9 @@ use super::tombstones::follow_bounds;
 use crate::replica::{Completeness, EpochEnd, FollowerStep, LeaderAnswer, LeaderHistory, LogTip, StopReason};
 use crate::runtime::convert::{offset, partition_of};
 use crate::runtime::worker::accounts::{RoomAccounts, arrivals};
-use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::doubts::{self, can_wait_to_lead, counts_as_complete, may_take_over};
 use crate::runtime::worker::logs::replica::{Replicas, Role, epoch_lookup};
+use crate::runtime::worker::logs::{LocalLog, LocalLogs};
 use crate::runtime::worker::records::reads::Reads;
 use crate::runtime::worker::repair::Repairs;
 
@@ -58,7 +58,7 @@ impl Followers {
 
     /// Gives fetchers their positions, unless the page cache may take no more records.
     pub(crate) fn answer_fetchers(&mut self, logs: &mut LocalLogs, accounts: &RoomAccounts) {
-        if logs.volume.backlog() == Backlog::Full {
+        if logs.volume().backlog() == Backlog::Full {
             return self.fetchers.retain(|(_, _, reply)| !reply.is_closed());
         }
         for (leader, all, reply) in std::mem::take(&mut self.fetchers) {
@@ -81,58 +81,60 @@ impl Followers {
             .iter()
             .filter_map(|position| Some((partition_of(&position.topic_id, position.partition)?, position)))
             .collect();
-        asked.keys().for_each(|partition| self.positions.answered(&mut logs.replicas, *partition));
+        asked.keys().for_each(|partition| self.positions.answered(logs.split().2, *partition));
         for answer in answers {
             let Some(partition) = partition_of(&answer.topic_id, answer.partition) else { continue };
             if answer.area_wanted_bytes > 0 {
-                logs.volume.offset_stores_mut().follow_growth(&partition, answer.area_wanted_bytes);
+                logs.volume_mut().offset_stores_mut().follow_growth(&partition, answer.area_wanted_bytes);
             }
             let named = asked.get(&partition);
             let answered = match (named, answer.unasked) {
                 (Some(position), _) => place(position.log_end, position.last_epoch),
                 (None, Some(kept)) => {
-                    self.positions.answered(&mut logs.replicas, partition);
+                    self.positions.answered(logs.split().2, partition);
                     place(kept.log_end, kept.last_epoch)
                 }
                 (None, None) => continue,
             };
             let (is_kept, ends) = (answer.kept, (offset(answer.log_start), offset(answer.high_watermark)));
-            self.follow(logs, accounts, repairs, (leader, &partition), answered, answer);
+            let Some(local) = &mut logs.local(&partition) else { continue };
+            self.follow(local, accounts, repairs, leader, answered, answer);
             if let Some(position) = named.filter(|_| is_kept) {
-                keep(&logs.volume, &mut logs.replicas, partition, position, ends, logs.context.clock.now());
+                keep(local, position, ends);
             }
-            reads.serve(logs, &partition);
+            reads.serve(local);
         }
-        logs.volume.keep_noted_high_watermarks();
+        logs.volume_mut().keep_noted_high_watermarks();
     }
 
     fn follow(
         &mut self,
-        logs: &mut LocalLogs,
+        local: &mut LocalLog<'_>,
         accounts: &mut RoomAccounts,
         repairs: &mut Repairs,
-        (leader, partition): (SpuId, &PartitionId),
+        leader: SpuId,
         asked: LogTip,
         answer: v1::ReplicaBatches,
     ) {
-        let now = logs.now();
-        let Some(replica) = logs.replicas.get_mut(partition) else { return };
-        let Role::Follows(follower) = &mut replica.role else { return };
+        let partition = &local.partition();
+        let now = local.now();
+        let replica = local.replica();
+        let Role::Follows(follower) = &replica.role else { return };
         if follower.leader != leader
             || follower.epoch.0 != answer.leader_epoch
-            || logs.volume.is_lent(partition)
+            || local.volume().is_lent(partition)
         {
             return;
         }
         if answer.has_uploaded && replica.settings.tiering.is_none() {
             // The replica would take evicted records for deleted ones, and tell its consumers so.
-            replica.fetch_not_before = now + REFUSED_PAUSE;
+            local.replica_mut().fetch_not_before = now + REFUSED_PAUSE;
             return;
         }
         let (leader_start, high_watermark) = (offset(answer.log_start), offset(answer.high_watermark));
         // Only a decision to delete records moves a log start. A leader of an older version may report the
         // start of the first file that it found, even if earlier files were lost.
-        let decided = answer.log_start_decided || logs.volume.is_offset_store(partition);
+        let decided = answer.log_start_decided || local.volume().is_offset_store(partition);
         let log_start = if decided { leader_start } else { Offset::ZERO };
         let history = LeaderHistory {
             epoch: follower.epoch,
@@ -140,13 +142,15 @@ impl Followers {
             epoch_start: offset(answer.epoch_start),
             high_watermark,
         };
-        logs.doubts.tell(partition, |own| own.on_answer(history));
+        local.tell_doubts(|own| own.on_answer(history));
         let mut unproven = None;
-        follower.has_more = false;
+        if let Role::Follows(follower) = &mut local.replica_mut().role {
+            follower.has_more = false;
+        }
         let told = match answer.result {
             Some(replica_batches::Result::Batches(batches)) => {
                 if !answer.producers.is_empty() {
-                    logs.volume.complete_producers(partition, asked.log_end, &answer.producers);
+                    local.volume_mut().complete_producers(partition, asked.log_end, &answer.producers);
                 }
                 LeaderAnswer::Batches(batches)
             }
@@ -168,7 +172,7 @@ impl Followers {
                 LeaderAnswer::Afresh(offset(dropped_to))
             }
             Some(replica_batches::Result::Error(_)) | None => {
-                replica.fetch_not_before = now + REFUSED_PAUSE;
+                local.replica_mut().fetch_not_before = now + REFUSED_PAUSE;
                 return;
             }
         };
@@ -178,49 +182,46 @@ impl Followers {
         if batches {
             let bounds =
                 CleaningBounds { drop_below: offset(answer.drop_below), clean_to: offset(answer.clean_to) };
-            follow_bounds(&mut logs.volume, &logs.replicas, partition, bounds);
+            follow_bounds(local, bounds);
         }
-        if batches && logs.volume.is_offset_store(partition) {
+        if batches && local.volume().is_offset_store(partition) {
             // An offset store is a ring. First trim it as the leader did, so that the new records fit.
-            self.follow_ends(logs, accounts, partition, high_watermark, log_start);
-            if logs.volume.is_lent(partition) {
+            self.follow_ends(local, accounts, high_watermark, log_start);
+            if local.volume().is_lent(partition) {
                 return;
             }
         }
         if unproven.is_some_and(|leader| {
-            self.keeps_its_records(logs, accounts, partition, leader, (high_watermark, log_start))
+            self.keeps_its_records(local, accounts, leader, (high_watermark, log_start))
         }) {
             return;
         }
-        let Some(own) = own_log(logs, partition) else { return };
-        let Some(replica) = logs.replicas.get_mut(partition) else { return };
+        let Some(own) = own_log(local, partition) else { return };
+        let (_, volume, replica) = local.split();
         let Role::Follows(follower) = &mut replica.role else { return };
-        let step = follower.on_answer(own, asked, told, leader_start, epoch_lookup(&logs.volume, partition));
-        let step = step.map(|step| protect(logs, partition, step));
+        let step = follower.on_answer(own, asked, told, leader_start, epoch_lookup(volume, partition));
+        let step = step.map(|step| protect(local, step));
         let skips = matches!(step, Some(FollowerStep::Skip(_)));
         let has_failed = step.is_some_and(|step| match step {
             FollowerStep::Append(batches) => {
-                match arrivals::fitting_batches(logs, &accounts.spill, partition, batches) {
-                    Some(batches) => !append_copy(
-                        logs,
-                        accounts,
-                        partition,
-                        Copied::from_wire(batches, answer.appended_ms),
-                    ),
+                match arrivals::fitting_batches(local, &accounts.spill, partition, batches) {
+                    Some(batches) => {
+                        !append_copy(local, accounts, Copied::from_wire(batches, answer.appended_ms))
+                    }
                     None => {
-                        logs.replicas.entry(*partition).and_modify(|it| it.paused_until = now + FULL_PAUSE);
+                        local.replica_mut().paused_until = now + FULL_PAUSE;
                         true
                     }
                 }
             }
-            other => !self.take_step(logs, accounts, partition, other),
+            other => !self.take_step(local, accounts, other),
         });
         if skips {
-            repairs.add(logs, *partition, false);
+            repairs.add(local, *partition, false);
         }
-        if continues && !has_failed && !logs.volume.is_lent(partition) {
-            self.follow_ends(logs, accounts, partition, high_watermark, log_start);
-            compare_with_committed(logs, partition, history);
+        if continues && !has_failed && !local.volume().is_lent(partition) {
+            self.follow_ends(local, accounts, high_watermark, log_start);
+            compare_with_committed(local, history);
         }
     }
 
@@ -228,28 +229,26 @@ impl Followers {
     /// or first for a place in the in-sync set.
     fn keeps_its_records(
         &mut self,
-        logs: &mut LocalLogs,
+        local: &mut LocalLog<'_>,
         accounts: &mut RoomAccounts,
-        partition: &PartitionId,
         leader: v1::UnprovenLog,
         (high_watermark, log_start): (Offset, Offset),
     ) -> bool {
-        let (image, now) = (logs.context.image(), logs.now());
-        let may_take_over = may_take_over(logs, &image, partition);
-        let is_whole = logs.volume.log(partition).is_some_and(|log| !log.damaged);
+        let partition = &local.partition();
+        let (image, now) = (local.context().image(), local.now());
+        let may_take_over = may_take_over(local, &image, partition);
+        let is_whole = local.volume().log(partition).is_some_and(|log| !log.damaged);
         let may_join = leader.invites
             && is_whole
-            && can_wait_to_lead(logs, &image, partition)
-            && !logs.is_future(partition);
-        let Some((own, replica)) = own_log(logs, partition).zip(logs.replicas.get_mut(partition)) else {
-            return false;
-        };
+            && can_wait_to_lead(local, &image, partition)
+            && !local.is_future(partition);
+        let Some(own) = own_log(local, partition) else { return false };
+        let (_, volume, replica) = local.split();
         let Role::Follows(follower) = &mut replica.role else { return false };
-        let (began, lookup) =
-            (place(leader.log_end, leader.last_epoch), epoch_lookup(&logs.volume, partition));
+        let (began, lookup) = (place(leader.log_end, leader.last_epoch), epoch_lookup(volume, partition));
         if may_take_over {
             let stop = follower.doubt_leader(own, (began, high_watermark), lookup);
-            return stop.map(|stop| self.take_step(logs, accounts, partition, stop)).is_some();
+            return stop.map(|stop| self.take_step(local, accounts, stop)).is_some();
         }
         follower.has_more = follower.extends(own, began, lookup) && may_join;
         if !follower.has_more {
@@ -257,7 +256,7 @@ impl Followers {
         }
         replica.fetch_not_before = now + REFUSED_PAUSE;
         // As the next leader it must not bring back records that were deleted.
-        self.follow_ends(logs, accounts, partition, high_watermark, log_start);
+        self.follow_ends(local, accounts, high_watermark, log_start);
         true
     }
 
@@ -265,77 +264,73 @@ impl Followers {
     /// records that need it, because the next fetch reports the durable end.
     fn follow_ends(
         &mut self,
-        logs: &mut LocalLogs,
+        local: &mut LocalLog<'_>,
         accounts: &mut RoomAccounts,
-        partition: &PartitionId,
         high_watermark: Offset,
         log_start: Offset,
     ) {
-        let claimed = sync_what_was_left(logs, partition, high_watermark);
-        let Some(own) = own_log(logs, partition) else { return };
-        let Some(Role::Follows(follower)) = logs.replicas.get(partition).map(|replica| &replica.role) else {
-            return;
-        };
+        let partition = &local.partition();
+        let claimed = sync_what_was_left(local, high_watermark);
+        let Some(own) = own_log(local, partition) else { return };
+        let Role::Follows(follower) = &local.replica().role else { return };
         for step in follower.after_append(own, claimed, log_start) {
-            self.take_step(logs, accounts, partition, step);
+            self.take_step(local, accounts, step);
         }
     }
 
     /// Carries out a step. Returns whether it succeeded.
     fn take_step(
         &mut self,
-        logs: &mut LocalLogs,
+        local: &mut LocalLog<'_>,
         accounts: &mut RoomAccounts,
-        partition: &PartitionId,
         step: FollowerStep,
     ) -> bool {
-        let now = logs.now();
+        let partition = &local.partition();
+        let now = local.now();
         let done = match step {
-            FollowerStep::Append(batches) => return append_copy(logs, accounts, partition, batches.into()),
+            FollowerStep::Append(batches) => return append_copy(local, accounts, batches.into()),
             FollowerStep::TruncateTail(to) => {
                 tracing::debug!(%partition, %to, "the replica truncates its log");
-                logs.context.tell(partition, "the replica removed records that its leader does not have");
-                logs.due.report();
-                logs.change(partition, LogChange::Truncate(to))
+                local.context().tell(partition, "the replica removed records that its leader does not have");
+                local.report_soon();
+                local.change(LogChange::Truncate(to))
             }
-            FollowerStep::SetAside(to) => set_aside(logs, partition, to),
+            FollowerStep::SetAside(to) => set_aside(local, to),
             FollowerStep::Restart(at, producers) => {
                 tracing::debug!(%partition, log_start = %at, "the replica restarts its log");
-                logs.context.tell(
+                local.context().tell(
                     partition,
                     "the replica restarts its log at the first offset that the leader still has",
                 );
-                logs.change(partition, LogChange::Restart { at, producers })
+                local.change(LogChange::Restart { at, producers })
             }
             FollowerStep::Afresh { at, dropped_to } => {
-                if logs.volume.log(partition).is_some_and(|log| log.log_start < log.log_end) {
-                    logs.context.tell(
+                if local.volume().log(partition).is_some_and(|log| log.log_start < log.log_end) {
+                    local.context().tell(
                         partition,
                         "the replica copies its log again, because it may have missed deletions of keys, or has no room for them",
                     );
-                    logs.doubts.tell(partition, Completeness::on_emptied);
-                    logs.due.report();
+                    local.tell_doubts(Completeness::on_emptied);
+                    local.report_soon();
                 }
-                logs.change(partition, LogChange::Afresh { at, dropped_to })
+                local.change(LogChange::Afresh { at, dropped_to })
             }
             FollowerStep::Skip(to) => {
-                logs.context.tell(partition, "the replica skipped records that no replica has");
-                logs.change(partition, LogChange::Skip(to))
+                local.context().tell(partition, "the replica skipped records that no replica has");
+                local.change(LogChange::Skip(to))
             }
             FollowerStep::HighWatermark(to) => {
-                logs.volume.set_high_watermark(partition, to);
-                logs.volume.note_high_watermark(partition);
+                local.volume_mut().set_high_watermark(partition, to);
+                local.volume_mut().note_high_watermark(partition);
                 Ok(())
             }
-            FollowerStep::TrimHead(to) => logs.change(partition, LogChange::Trim(to)),
+            FollowerStep::TrimHead(to) => local.change(LogChange::Trim(to)),
             FollowerStep::Stop(reason) => {
-                if let Some(replica) = logs.replicas.get_mut(partition) {
-                    replica.stopped_at = now;
-                }
-                logs.due.report();
-                logs.doubts.tell(partition, Completeness::on_more_than_leader);
+                local.replica_mut().stopped_at = now;
+                local.report_soon();
+                local.tell_doubts(Completeness::on_more_than_leader);
                 if matches!(reason, StopReason::LeaderMayBeOld { .. }) {
-                    logs.context.tell(
+                    local.context().tell(
                         partition,
                         "the replica has more records than its restarted leader, and asks to lead",
                     );
@@ -349,7 +344,7 @@ impl Followers {
         match done {
             Ok(()) => true,
             Err(error) => {
-                step_failed(logs, partition, &error);
+                step_failed(local, &error);
                 false
             }
         }
@@ -357,11 +352,11 @@ impl Followers {
 }
 
 /// Takes the result of a job that has changed a log for its leader.
-pub(crate) fn on_changed(logs: &mut LocalLogs, partition: &PartitionId, result: Result<(), AppendError>) {
+pub(crate) fn on_changed(local: &mut LocalLog<'_>, result: Result<(), AppendError>) {
     if let Err(AppendError::Temporary(error)) = result
-        && logs.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Follows(_)))
+        && matches!(local.replica().role, Role::Follows(_))
     {
-        step_failed(logs, partition, &error);
+        step_failed(local, &error);
     }
 }
 
@@ -371,13 +366,14 @@ fn place(log_end: u64, last_epoch: u32) -> LogTip {
 }
 
 /// Checks whether the follower has all records that its leader may have committed.
-fn compare_with_committed(logs: &mut LocalLogs, partition: &PartitionId, leader: LeaderHistory) {
-    let log_end = followed_log(logs, partition).map(|log| log.log_end);
-    let mut own = logs.doubts.of(partition);
-    own.on_copied(leader, log_end, || counts_as_complete(logs, &logs.context.image(), partition));
-    logs.doubts.tell(partition, |stored| *stored = own);
+fn compare_with_committed(local: &mut LocalLog<'_>, leader: LeaderHistory) {
+    let partition = &local.partition();
+    let log_end = followed_log(local, partition).map(|log| log.log_end);
+    let mut own = local.doubts().of(partition);
+    own.on_copied(leader, log_end, || counts_as_complete(local, &local.context().image(), partition));
+    local.tell_doubts(|stored| *stored = own);
     if log_end.is_some_and(|end| end >= leader.committed_max()) {
-        doubts::end(logs, partition);
+        local.end_doubts();
     }
 }
 
@@ -386,78 +382,72 @@ fn compare_with_committed(logs: &mut LocalLogs, partition: &PartitionId, leader:
 ///
 /// Returns the offset up to which the replica may claim to have the committed records. An offset store that is behind
 /// takes no records before the sync has ended, because it must follow each trim to have room.
-fn sync_what_was_left(logs: &mut LocalLogs, partition: &PartitionId, high_watermark: Offset) -> Offset {
-    let counts = logs.counts_only_synced(partition);
-    let left = logs.volume.log(partition).filter(|log| log.durable_end < log.log_end);
-    let Some(log) = left.filter(|_| !logs.has_failed()) else { return high_watermark };
+fn sync_what_was_left(local: &mut LocalLog<'_>, high_watermark: Offset) -> Offset {
+    let partition = &local.partition();
+    let counts = local.counts_only_synced(partition);
+    let left = local.volume().log(partition).filter(|log| log.durable_end < log.log_end);
+    let Some(log) = left.filter(|_| !local.has_failed()) else { return high_watermark };
     if !counts {
         // The leader lets the replica of a move join only when its old records are synced.
-        if logs.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None) {
-            logs.flush(partition);
+        if local.replica().arrival != v1::Arrival::None {
+            local.flush();
         }
         return high_watermark;
     }
-    if log.durable_end < high_watermark && logs.volume.is_offset_store(partition) {
-        match logs.volume.change(partition, LogChange::Sync) {
+    if log.durable_end < high_watermark && local.volume().is_offset_store(partition) {
+        match local.volume_mut().change(partition, LogChange::Sync) {
             Ok(Progress::InJob) => {}
             Ok(Progress::Done) => return high_watermark,
             Err(error) => {
-                logs.context.report_disk_error("the node can't sync a log", &error);
-                logs.check_failed();
+                local.context().report_disk_error("the node can't sync a log", &error);
+                local.check_failed();
                 return high_watermark;
             }
         }
     } else {
-        logs.flush(partition);
+        local.flush();
     }
-    logs.volume.log(partition).map_or(Offset::ZERO, |log| log.durable_end).min(high_watermark)
+    local.volume().log(partition).map_or(Offset::ZERO, |log| log.durable_end).min(high_watermark)
 }
 
 /// Appends the leader's batches. Returns whether it succeeded.
-pub(crate) fn append_copy(
-    logs: &mut LocalLogs,
-    accounts: &mut RoomAccounts,
-    partition: &PartitionId,
-    copied: Copied,
-) -> bool {
-    let (now, wall_ms) = (logs.now(), logs.context.cluster_ms());
+pub(crate) fn append_copy(local: &mut LocalLog<'_>, accounts: &mut RoomAccounts, copied: Copied) -> bool {
+    let partition = &local.partition();
+    let (now, wall_ms) = (local.now(), local.context().cluster_ms());
     let bytes = saturate::<u64>(copied.batches.len());
-    if logs.volume.prepare_copy_soon(partition, &copied, now, wall_ms) {
+    if local.volume_mut().prepare_copy_soon(partition, &copied, now, wall_ms) {
         // The follower fetches these batches again.
         return false;
     }
-    let appended = logs.volume.append_as_follower(partition, copied, now, wall_ms);
-    appended.inspect_err(|error| append_failed(logs, partition, error)).is_ok()
-        && appended_as_follower(logs, accounts, partition, bytes)
+    let appended = local.volume_mut().append_as_follower(partition, copied, now, wall_ms);
+    appended.inspect_err(|error| append_failed(local, error)).is_ok()
+        && appended_as_follower(local, accounts, bytes)
 }
 
-fn appended_as_follower(
-    logs: &mut LocalLogs,
-    accounts: &mut RoomAccounts,
-    partition: &PartitionId,
-    bytes: u64,
-) -> bool {
-    let Some(replica) = logs.replicas.get_mut(partition) else { return false };
+fn appended_as_follower(local: &mut LocalLog<'_>, accounts: &mut RoomAccounts, bytes: u64) -> bool {
+    let partition = &local.partition();
+    let replica = local.replica_mut();
     replica.tracked.stored_bytes += bytes;
     accounts.kept.appended(partition, bytes);
     replica.paused_until = Duration::ZERO;
-    accounts.note(logs, *partition);
-    if logs.counts_only_synced(partition) {
-        return logs.flush(partition);
+    accounts.note(local.all_logs(), *partition);
+    if local.counts_only_synced(partition) {
+        return local.flush();
     }
-    logs.due.settle(*partition);
+    local.settle_soon();
     true
 }
 
-fn append_failed(logs: &mut LocalLogs, partition: &PartitionId, error: &AppendError) {
-    let now = logs.now();
-    let Some(replica) = logs.replicas.get_mut(partition) else { return };
+fn append_failed(local: &mut LocalLog<'_>, error: &AppendError) {
+    let partition = &local.partition();
+    let now = local.now();
+    let replica = local.replica_mut();
     match error {
         AppendError::OutOfSpace { .. } => replica.paused_until = now + FULL_PAUSE,
         AppendError::NotContiguous { .. } => {}
         AppendError::VolumeFailed { .. } => {
             replica.fetch_not_before = now + BROKEN_PAUSE;
-            logs.check_failed();
+            local.check_failed();
         }
         AppendError::Later { .. }
         | AppendError::Temporary(_)
@@ -475,7 +465,7 @@ fn append_failed(logs: &mut LocalLogs, partition: &PartitionId, error: &AppendEr
         | AppendError::TooLarge { .. }
         | AppendError::OffsetsExhausted => {
             replica.fetch_not_before = now + BROKEN_PAUSE;
-            logs.context.report(
+            local.context().report(
                 partition.to_string(),
                 "the replica can't store records from its leader",
                 &error.to_string(),
@@ -484,20 +474,17 @@ fn append_failed(logs: &mut LocalLogs, partition: &PartitionId, error: &AppendEr
     }
 }
 
-fn step_failed(logs: &mut LocalLogs, partition: &PartitionId, error: &DiskError) {
+fn step_failed(local: &mut LocalLog<'_>, error: &DiskError) {
     let pause = if matches!(error, DiskError::OutOfSpace { .. }) { FULL_PAUSE } else { BROKEN_PAUSE };
-    let until = logs.now() + pause;
-    if let Some(replica) = logs.replicas.get_mut(partition) {
-        replica.fetch_not_before = until;
-    }
-    logs.context.report_disk_error("the replica can't store records from its leader", error);
-    logs.check_failed();
+    local.replica_mut().fetch_not_before = local.now() + pause;
+    local.context().report_disk_error("the replica can't store records from its leader", error);
+    local.check_failed();
 }
 
 /// State of a replica. A controller asks for it before an election that may lose records.
 pub(crate) fn replica_state(logs: &LocalLogs, partition: &PartitionId) -> Option<v1::StandingResponse> {
-    let log = logs.volume.log(partition)?;
-    let high_watermark = match logs.replicas.get(partition).map(|replica| &replica.role) {
+    let log = logs.volume().log(partition)?;
+    let high_watermark = match logs.replicas().get(partition).map(|replica| &replica.role) {
         Some(Role::Leads(leader)) => leader.high_watermark(),
         Some(Role::Idle | Role::Follows(_)) | None => log.high_watermark,
     };

@@ -9,7 +9,6 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId,
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, replica_batches};
 use plimsoll_storage::log::LogView;
 use plimsoll_storage::offsets::StoreSize;
-use plimsoll_storage::volume::Volume;
 use tokio::sync::oneshot;
 
 use super::tombstones::hear_report;
@@ -21,9 +20,9 @@ use crate::runtime::refusal;
 use crate::runtime::request::{ChangeInSync, ControlRequest};
 use crate::runtime::shared::Shared;
 use crate::runtime::worker::accounts::RoomAccounts;
-use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::replica::{Replica, Replicas, Role, epoch_lookup};
 use crate::runtime::worker::logs::waiting_followers::AnswerHeader;
+use crate::runtime::worker::logs::{LocalLog, LocalLogs};
 use crate::runtime::worker::records::acks::committed;
 use crate::runtime::worker::records::fresh::FreshBatches;
 use crate::runtime::worker::records::offsets::Offsets;
@@ -76,8 +75,10 @@ impl Leaders {
             answer.partitions.push(one);
         }
         // The write before the first acknowledgement serves all of them.
-        moved.iter().for_each(|partition| logs.volume.note_high_watermark(partition));
-        moved.iter().for_each(|partition| committed(logs, reads, partition));
+        moved.iter().for_each(|partition| logs.volume_mut().note_high_watermark(partition));
+        for partition in &moved {
+            logs.local(partition).iter_mut().for_each(|local| committed(local, reads));
+        }
         self.answers = self.answers.saturating_add(1);
         let taken: usize = answer.partitions.iter().map(|one| one.producers.len()).sum();
         let mut share = Share::new(bytes_max.saturating_sub(taken), any_live, demands);
@@ -95,7 +96,7 @@ impl Leaders {
             answer.ready = true;
             if let Some(one) = answer.partitions.get_mut(demand.at) {
                 one.result = Some(result);
-                one.appended_ms = logs.volume.appended_ms(partition, offset(position.log_end)).unwrap_or(0);
+                one.appended_ms = logs.volume().appended_ms(partition, offset(position.log_end)).unwrap_or(0);
             }
         }
         // The other partitions get an empty answer. The follower's progress in them was counted above.
@@ -107,12 +108,11 @@ impl Leaders {
             // A paused follower has no room for new records, or is throttled.
             let takes_records =
                 !asked.position.paused && logs.leader(&asked.partition).is_some_and(|it| it.serves(spu));
-            if let Some(told) = told(&logs.volume, &logs.replicas, &asked.partition).filter(|_| takes_records)
+            if let Some(local) = &mut logs.local(&asked.partition)
+                && let Some(told) = told(local).filter(|_| takes_records)
             {
-                logs.replicas
-                    .entry(asked.partition)
-                    .and_modify(|it| it.waiting_followers.add(&watcher, told));
-                one.kept = may_keep && let_rest(&logs.volume, &mut logs.replicas, spu, asked);
+                local.replica_mut().waiting_followers.add(&watcher, told);
+                one.kept = may_keep && let_rest(local, spu, asked);
             }
         }
         // Sending fails if the follower has disconnected. It will ask again.
@@ -130,17 +130,17 @@ impl Leaders {
         bytes: usize,
     ) -> Option<replica_batches::Result> {
         let from = offset(position.log_end);
-        let log = logs.volume.log(partition);
+        let log = logs.volume().log(partition);
         let log_end = log.map_or(from, |log| log.log_end);
         let fresh = fresh.read((*partition, LeaderEpoch(position.leader_epoch)), (from, log_end), bytes);
         // An answer has one time for the age of all its batches.
         let is_of_one_time =
-            |last| logs.volume.appended_ms(partition, last) == logs.volume.appended_ms(partition, from);
+            |last| logs.volume().appended_ms(partition, last) == logs.volume().appended_ms(partition, from);
         let is_whole = log.is_some_and(|log| !log.damaged && log.log_start <= from);
         let read = match fresh.filter(|(_, last)| is_whole && is_of_one_time(*last)) {
             Some((batches, _)) => Ok(batches),
-            None if logs.volume.read_soon(partition, from, bytes) => return None,
-            None => logs.volume.read(partition, from, log_end, bytes),
+            None if logs.volume_mut().read_soon(partition, from, bytes) => return None,
+            None => logs.volume_mut().read(partition, from, log_end, bytes),
         };
         Some(match read {
             Ok(batches) => {
@@ -151,7 +151,7 @@ impl Leaders {
             }
             Err(error) => {
                 logs.check_failed();
-                replica_batches::Result::Error(logs.context.place.read_error(&error, log))
+                replica_batches::Result::Error(logs.context().place.read_error(&error, log))
             }
         })
     }
@@ -159,14 +159,14 @@ impl Leaders {
     /// Lets the leaders among the `watched` replicas propose changes of their in-sync sets: members that lag leave, and
     /// followers that have caught up join.
     pub(crate) fn tick(&mut self, logs: &mut LocalLogs, watched: &[PartitionId], now: Duration) {
-        if logs.volume.facts().failure.is_some() {
+        if logs.volume().facts().failure.is_some() {
             return;
         }
         for partition in watched {
             let Some(leader) = logs.leader_mut(partition) else { continue };
             let (proposal, epoch) = (leader.tick(now), leader.term().epoch);
             if leader.needs_ticks(now) {
-                logs.volume.watchlist().watch(*partition);
+                logs.volume_mut().watchlist().watch(*partition);
             }
             if let Some(proposal) = proposal {
                 self.propose(logs, *partition, epoch, &proposal);
@@ -175,7 +175,7 @@ impl Leaders {
     }
 
     fn propose(&mut self, logs: &LocalLogs, partition: PartitionId, epoch: LeaderEpoch, proposal: &Proposal) {
-        let image = logs.context.image();
+        let image = logs.context().image();
         let incarnation_of = |spu: &SpuId| {
             let node = image.spus.get(spu).or_else(|| image.spus.get(&spu.twin()));
             node.map_or(Incarnation(0), |info| Incarnation(info.incarnation))
@@ -184,7 +184,7 @@ impl Leaders {
         let (answer, answered) = oneshot::channel();
         let request = ControlRequest::ChangeInSync(ChangeInSync {
             partition,
-            incarnation: logs.context.incarnation().unwrap_or_default(),
+            incarnation: logs.context().incarnation().unwrap_or_default(),
             leader_epoch: epoch,
             partition_epoch: expected,
             in_sync: proposal.in_sync.iter().map(|spu| (*spu, incarnation_of(spu))).collect(),
@@ -193,7 +193,7 @@ impl Leaders {
         });
         // If the queue is full, the request is dropped together with `answer`. The result is then unknown,
         // and the leader proposes again later.
-        logs.context.ask_controllers(request);
+        logs.context().ask_controllers(request);
         self.proposals.push(Box::pin(async move {
             let outcome = match answered.await {
                 Ok(response) if response.applied => ProposalOutcome::Applied,
@@ -224,34 +224,34 @@ pub(crate) fn on_proposal(
 }
 
 /// Must be called when a log may have changed. Its waiting followers get the change with their next answers.
-pub(crate) fn update_followers(volume: &Volume, replicas: &mut Replicas, partition: PartitionId) {
-    if replicas.get(&partition).is_some_and(|replica| !replica.waiting_followers.is_empty())
-        && let Some(news) = told(volume, replicas, &partition)
+pub(crate) fn update_followers(local: &mut LocalLog<'_>) {
+    let partition = local.partition();
+    if !local.replica().waiting_followers.is_empty()
+        && let Some(news) = told(local)
     {
-        replicas.entry(partition).and_modify(|it| it.waiting_followers.update(partition, news));
+        local.replica_mut().waiting_followers.update(partition, news);
     }
 }
 
-fn told(volume: &Volume, replicas: &Replicas, partition: &PartitionId) -> Option<AnswerHeader> {
-    let (replica, log) = replicas.get(partition).zip(volume.log(partition))?;
+fn told(local: &LocalLog<'_>) -> Option<AnswerHeader> {
+    let replica = local.replica();
+    let log = local.volume().log(&local.partition())?;
     let Role::Leads(leader) = &replica.role else { return None };
     let bounds = replica.cleaning_reports.bounds();
     Some(AnswerHeader { log_start: log.log_start, high_watermark: leader.high_watermark(), bounds })
 }
 
 /// Returns whether the leader keeps a position for which it has no records.
-fn let_rest(volume: &Volume, replicas: &mut Replicas, spu: SpuId, asked: &FollowerPosition) -> bool {
+fn let_rest(local: &mut LocalLog<'_>, spu: SpuId, asked: &FollowerPosition) -> bool {
     let FollowerPosition { partition, position, is_kept } = asked;
+    let (_, volume, replica) = local.split();
     // Offset stores report their sizes all the time.
     let has_no_more_to_say =
         position.trim_to == 0 && !position.lacks_producers && !volume.is_offset_store(partition);
     !is_kept
         && has_no_more_to_say
         && volume.log(partition).is_some_and(|log| log.log_end.get() == position.log_end)
-        && replicas
-            .get_mut(partition)
-            .and_then(Replica::leader_mut)
-            .is_some_and(|leader| leader.let_rest(spu))
+        && replica.leader_mut().is_some_and(|leader| leader.let_rest(spu))
 }
 
 /// Returns the answer without batches. If the follower's log continues the leader's, also returns whether
@@ -266,7 +266,7 @@ fn replicate_one(
     at: usize,
 ) -> (v1::ReplicaBatches, Option<(Option<Demand>, bool)>) {
     let FollowerPosition { partition, position, .. } = asked;
-    logs.volume.watchlist().watch(*partition);
+    logs.volume_mut().watchlist().watch(*partition);
     if position.room() == v1::ReplicaRoom::Stopped {
         accounts.refusals.note_on_follower(*partition, spu, &position.refusal);
     }
@@ -284,16 +284,16 @@ fn replicate_one(
             answer.result = Some(replica_batches::Result::Diverging(diverging));
         }
         Ok(Compared::Continues) => {
-            answer.result =
-                hear_report(&logs.volume, &mut logs.replicas, spu, partition, position, &mut answer);
+            let local = &mut logs.local(partition).expect("it was compared a moment ago");
+            answer.result = hear_report(local, spu, position, &mut answer);
             if answer.result.is_none() {
-                trim_as_asked(logs, &accounts.spill, partition, position, &mut answer);
+                trim_as_asked(local, &accounts.spill, position, &mut answer);
                 wanted = demand(logs, spu, partition, position, at);
             }
         }
         Err(detail) => answer.result = Some(replica_batches::Result::Error(detail)),
     }
-    if let Some(room) = logs.volume.offsets_room(partition).filter(|_| wanted.is_some()) {
+    if let Some(room) = logs.volume().offsets_room(partition).filter(|_| wanted.is_some()) {
         let size = StoreSize { bytes: position.area_bytes, reach_bytes: position.area_reach_bytes };
         offsets.heard(*partition, spu, size, logs.now());
         answer.area_wanted_bytes = room.wanted_bytes;
@@ -313,7 +313,7 @@ fn add_producers(
     answer: &mut v1::ReplicaBatches,
     bytes_left: &mut usize,
 ) {
-    let log = || logs.volume.transactions(partition);
+    let log = || logs.volume().transactions(partition);
     let producers = match &mut answer.result {
         Some(replica_batches::Result::Error(detail)) if detail.reason() == Reason::OffsetTrimmed => {
             if *bytes_left == 0 && log().is_some() {
@@ -338,9 +338,9 @@ fn demand(
     position: &v1::ReplicaPosition,
     at: usize,
 ) -> Option<(Option<Demand>, bool)> {
-    let Role::Leads(leader) = &logs.replicas.get(partition)?.role else { return None };
+    let Role::Leads(leader) = &logs.replicas().get(partition)?.role else { return None };
     let live = leader.counts(spu);
-    let log_end = logs.volume.log(partition)?.log_end;
+    let log_end = logs.volume().log(partition)?.log_end;
     let wants = !position.paused && leader.serves(spu) && offset(position.log_end) < log_end;
     Some((wants.then(|| Demand { at, live, served: leader.served(spu) }), live))
 }
@@ -360,25 +360,26 @@ fn compare(
     answer: &mut v1::ReplicaBatches,
 ) -> Result<Compared, ErrorDetail> {
     let now = logs.now();
-    let image = logs.context.image();
+    let image = logs.context().image();
     let hint = || Shared::hint(&image, partition);
-    let not_leader = || refusal::not_leader(partition, hint(), logs.context.spu());
-    let log = logs.volume.log(partition).ok_or_else(not_leader)?;
-    let replica = logs.replicas.get_mut(partition).ok_or_else(not_leader)?;
+    let completeness = logs.doubts().of(partition);
+    let (context, volume, replicas) = logs.split();
+    let not_leader = || context.not_leader(partition);
+    let log = volume.log(partition).ok_or_else(not_leader)?;
+    let replica = replicas.get_mut(partition).ok_or_else(not_leader)?;
     let Role::Leads(leader) = &mut replica.role else { return Err(not_leader()) };
     let epoch = leader.term().epoch;
     if position.leader_epoch != epoch.0 {
         return Err(refusal::stale_epoch(position.leader_epoch, epoch.0, hint()));
     }
-    if logs.volume.facts().failure.is_some() {
+    if volume.facts().failure.is_some() {
         // Records beyond the durable end of a failed device do not count.
-        return Err(logs.context.place.failed(&logs.volume.facts()));
+        return Err(context.place.failed(&volume.facts()));
     }
     answer.high_watermark = leader.high_watermark().get();
     answer.log_start = log.log_start.get();
     answer.has_uploaded = replica.settings.tiering.is_some_and(|tiering| tiering.uploaded_to.get() > 0);
     answer.epoch_start = leader.epoch_start().get();
-    let completeness = logs.doubts.of(partition);
     answer.complete_since = completeness.complete_since().0;
     let level = position.level().known().unwrap_or(DiskLevel::Normal);
     // An old stream of the follower may still be open, and must not undo what the new one has told.
@@ -395,7 +396,7 @@ fn compare(
         level,
         incomplete: position.incomplete,
     };
-    match Position::for_leader(epoch, (log_end, last_epoch), ends, epoch_lookup(&logs.volume, partition)) {
+    match Position::for_leader(epoch, (log_end, last_epoch), ends, epoch_lookup(volume, partition)) {
         Position::Trimmed => {
             leader.on_level(spu, level);
             Err(refusal::trimmed(log_end, log.log_start, log.log_end))
@@ -430,7 +431,7 @@ fn compare(
             let high_watermark = leader.high_watermark();
             answer.high_watermark = high_watermark.get();
             if has_moved {
-                logs.volume.set_high_watermark(partition, high_watermark);
+                volume.set_high_watermark(partition, high_watermark);
                 moved.push(*partition);
             }
             Ok(Compared::Continues)

@@ -8,7 +8,6 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
 use plimsoll_proto::numbers::millis;
 use plimsoll_proto::v1;
-use plimsoll_storage::volume::Volume;
 
 use super::surplus::followed_log;
 use super::tombstones::stuck_bytes;
@@ -16,8 +15,8 @@ use super::trims::waits_for_trim;
 use crate::replica::LogTip;
 use crate::replica::{Follower, cleaned_to_wire};
 use crate::runtime::worker::accounts::RoomAccounts;
-use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::replica::{Replica, Replicas, Role};
+use crate::runtime::worker::logs::{LocalLog, LocalLogs};
 
 /// After this time a follower names a kept position again. So a change that either side has missed is only late.
 const KEPT_MAX: Duration = Duration::from_secs(120);
@@ -46,7 +45,7 @@ impl Positions {
         leader: SpuId,
         all: bool,
     ) -> Vec<v1::ReplicaPosition> {
-        let (now, facts) = (logs.now(), logs.volume.facts());
+        let (now, facts) = (logs.now(), logs.volume().facts());
         if facts.failure.is_some() {
             // Records beyond the durable end of a failed device do not count, not even for the leader.
             return Vec::new();
@@ -54,11 +53,11 @@ impl Positions {
         let level = Some(facts.level.max(DiskLevel::Reclaim));
         let is_new_level = std::mem::replace(&mut self.level, level) != level;
         if all || is_new_level {
-            self.forget_kept(&mut logs.replicas, |other| is_new_level || other == leader);
+            self.forget_kept(logs.split().2, |other| is_new_level || other == leader);
         }
         let (level, mut named) = (v1::DiskLevel::from(facts.level).into(), Vec::new());
         self.by_leader.entry(leader).or_default().retain(|partition| {
-            let Some(replica) = logs.replicas.get(partition) else { return false };
+            let Some(replica) = logs.replicas().get(partition) else { return false };
             let follower = match &replica.role {
                 Role::Follows(follower) if follower.leader == leader => follower,
                 Role::Follows(_) | Role::Leads(_) | Role::Idle => return false,
@@ -69,7 +68,7 @@ impl Positions {
             if replica.kept.as_deref().is_some_and(|(kept, until)| *kept == position && now < *until) {
                 return false;
             }
-            logs.replicas.entry(*partition).and_modify(|replica| replica.kept = None);
+            logs.split().2.entry(*partition).and_modify(|replica| replica.kept = None);
             named.push(v1::ReplicaPosition { topic_id: partition.topic_id.to_bytes(), level, ..position });
             true
         });
@@ -96,18 +95,15 @@ impl Positions {
 
 /// Notes that the leader keeps `position`. The replica goes on asking until it has the leader's log start and high watermark.
 pub(crate) fn keep(
-    volume: &Volume,
-    replicas: &mut Replicas,
-    partition: PartitionId,
+    local: &mut LocalLog<'_>,
     position: &v1::ReplicaPosition,
     (log_start, high_watermark): (Offset, Offset),
-    now: Duration,
 ) {
-    let log = volume.log(&partition).filter(|_| !volume.is_lent(&partition));
+    let partition = &local.partition();
+    let log = local.volume().log(partition).filter(|_| !local.volume().is_lent(partition));
     if log.is_some_and(|log| log.log_start >= log_start && log.high_watermark >= high_watermark) {
         let kept = v1::ReplicaPosition { topic_id: Bytes::new(), level: 0, ..position.clone() };
-        let until = now + KEPT_MAX;
-        replicas.entry(partition).and_modify(|replica| replica.kept = Some(Box::new((kept, until))));
+        local.replica_mut().kept = Some(Box::new((kept, local.now() + KEPT_MAX)));
     }
 }
 
@@ -123,12 +119,12 @@ fn position(
         return None;
     }
     // More records would keep the durable end behind the leader's high watermark.
-    let is_completing = logs.doubts.of(partition).awaits_sync();
+    let is_completing = logs.doubts().of(partition).awaits_sync();
     let log = followed_log(logs, partition)?;
-    let is_lent = logs.volume.is_lent(partition);
+    let is_lent = logs.volume().is_lent(partition);
     let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_lent);
     let is_full = replica.paused_until > now || waits_for_trim(logs, trim);
-    let store = logs.volume.offsets_room(partition).map(|room| room.size);
+    let store = logs.volume().offsets_room(partition).map(|room| room.size);
     let room = accounts.room_of_follower(logs, partition);
     let tip = LogTip { log_end: log.log_end, last_epoch: logs.last_record_epoch(partition, &log) };
     Some(v1::ReplicaPosition {
@@ -143,15 +139,15 @@ fn position(
         leader_epoch: follower.epoch.0,
         log_end: log.log_end.get(),
         durable_end: log.durable_end.get(),
-        durable_start: logs.volume.durable_start(partition).map(Offset::get),
+        durable_start: logs.volume().durable_start(partition).map(Offset::get),
         last_epoch: follower.compared_epoch(tip).map_or(0, |epoch| epoch.0),
         awaits_sync: logs.awaits_sync(partition),
         level: 0,
         paused: is_full || is_completing || is_lent,
         incomplete: log.damaged,
         has_more: follower.has_more,
-        lacks_producers: logs.volume.transactions(partition).is_some_and(|log| log.lacks_producers()),
-        cleaned: cleaned_to_wire(logs.volume.cleaned(partition)),
+        lacks_producers: logs.volume().transactions(partition).is_some_and(|log| log.lacks_producers()),
+        cleaned: cleaned_to_wire(logs.volume().cleaned(partition)),
         trim_to: trim.map_or(0, |request| request.to().get()),
         trim_age_ms: trim.map_or(0, |request| millis(request.age())),
     })

@@ -12,8 +12,8 @@ use plimsoll_storage::log::{LogView, SetAside};
 use plimsoll_storage::volume::LogChange;
 
 use crate::replica::{FollowerStep, OwnLog};
-use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::replica::{Role, epoch_lookup};
+use crate::runtime::worker::logs::{LocalLog, LocalLogs};
 
 /// Pause of one partition after its leader has refused it.
 pub(crate) const REFUSED_PAUSE: Duration = Duration::from_millis(100);
@@ -22,8 +22,8 @@ pub(crate) const FULL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The log without the records that wait to be set aside.
 pub(crate) fn followed_log(logs: &LocalLogs, partition: &PartitionId) -> Option<LogView> {
-    let log = logs.volume.log(partition)?;
-    let Role::Follows(follower) = &logs.replicas.get(partition)?.role else { return Some(log) };
+    let log = logs.volume().log(partition)?;
+    let Role::Follows(follower) = &logs.replicas().get(partition)?.role else { return Some(log) };
     let Some(end) = follower.surplus_from else { return Some(log) };
     Some(LogView {
         log_end: log.log_end.min(end),
@@ -49,30 +49,31 @@ fn as_own(logs: &LocalLogs, partition: &PartitionId, log: &LogView) -> OwnLog {
 
 /// See [`Follower::protect`](crate::replica::Follower::protect). Offsets of groups are not set aside: later commits
 /// replace them, and a group that lacks one only reads records again.
-pub(crate) fn protect(logs: &mut LocalLogs, partition: &PartitionId, step: FollowerStep) -> FollowerStep {
-    let log = logs.volume.log(partition).filter(|_| !logs.volume.is_offset_store(partition));
-    let whole = log.map(|log| as_own(logs, partition, &log));
-    let Some((whole, replica)) = whole.zip(logs.replicas.get_mut(partition)) else { return step };
+pub(crate) fn protect(local: &mut LocalLog<'_>, step: FollowerStep) -> FollowerStep {
+    let partition = &local.partition();
+    let log = local.volume().log(partition).filter(|_| !local.volume().is_offset_store(partition));
+    let whole = log.map(|log| as_own(local, partition, &log));
+    let Some(whole) = whole else { return step };
+    let complete_since = local.doubts().of(partition).complete_since();
+    let (_, volume, replica) = local.split();
     let Role::Follows(follower) = &mut replica.role else { return step };
-    follower.protect(
-        step,
-        whole,
-        logs.doubts.of(partition).complete_since(),
-        epoch_lookup(&logs.volume, partition),
-    )
+    follower.protect(step, whole, complete_since, epoch_lookup(volume, partition))
 }
 
-pub(crate) fn set_aside(logs: &mut LocalLogs, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
-    logs.due.report();
-    let done = logs.change(partition, LogChange::SetAside(to));
-    check_surplus(logs, partition);
+pub(crate) fn set_aside(local: &mut LocalLog<'_>, to: Offset) -> Result<(), DiskError> {
+    local.report_soon();
+    let done = local.change(LogChange::SetAside(to));
+    check_surplus(local);
     done
 }
 
 /// Looks at the result of an attempt to set records aside, if there was one.
-pub(crate) fn check_surplus(logs: &mut LocalLogs, partition: &PartitionId) {
-    let (now, log) = (logs.now(), logs.volume.log(partition).filter(|_| !logs.volume.is_lent(partition)));
-    let Some((log, replica)) = log.zip(logs.replicas.get_mut(partition)) else { return };
+pub(crate) fn check_surplus(local: &mut LocalLog<'_>) {
+    let partition = &local.partition();
+    let (now, log) =
+        (local.now(), local.volume().log(partition).filter(|_| !local.volume().is_lent(partition)));
+    let Some(log) = log else { return };
+    let replica = local.replica_mut();
     let Role::Follows(follower) = &mut replica.role else { return };
     let what = if follower.surplus_from.take_if(|from| log.log_end <= *from).is_some() {
         "the replica has set aside records that its leader lacks"
@@ -83,12 +84,12 @@ pub(crate) fn check_surplus(logs: &mut LocalLogs, partition: &PartitionId) {
     } else {
         return;
     };
-    logs.context.report(partition.to_string(), what, "they may have been acknowledged");
+    local.context().report(partition.to_string(), what, "they may have been acknowledged");
 }
 
 /// The first ranges of records that are set aside, and the number of all such records.
 pub(crate) fn records_set_aside(logs: &LocalLogs) -> (Vec<v1::SetAsideRecords>, u64) {
-    let named = logs.volume.records_set_aside().take(v1::VolumeFacts::SET_ASIDE_MAX);
+    let named = logs.volume().records_set_aside().take(v1::VolumeFacts::SET_ASIDE_MAX);
     let named = named.map(|kept| v1::SetAsideRecords {
         topic_id: kept.partition.topic_id.to_bytes(),
         partition: kept.partition.index,
@@ -97,5 +98,5 @@ pub(crate) fn records_set_aside(logs: &LocalLogs) -> (Vec<v1::SetAsideRecords>, 
         directory: kept.dir(),
     });
     let count = |kept: &SetAside| kept.to.get().saturating_sub(kept.from.get());
-    (named.collect(), logs.volume.records_set_aside().map(count).fold(0, u64::saturating_add))
+    (named.collect(), logs.volume().records_set_aside().map(count).fold(0, u64::saturating_add))
 }

@@ -14,8 +14,8 @@ use plimsoll_storage::volume::Volume;
 use crate::replica::{cleaned_from_wire, gains_by_fresh_start, must_start_afresh};
 use crate::runtime::convert::offset;
 use crate::runtime::refusal;
-use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::replica::{Replica, Replicas, Role};
+use crate::runtime::worker::logs::{LocalLog, LocalLogs};
 
 /// Lets the leaders of the `watched` compacted partitions compute their bounds again.
 pub(crate) fn review_reports(
@@ -47,14 +47,14 @@ pub(crate) fn review_reports(
 /// Takes the report of a follower whose log continues the leader's, and adds the bounds to the `answer`. Returns the result
 /// for a follower that must get no records.
 pub(crate) fn hear_report(
-    volume: &Volume,
-    replicas: &mut Replicas,
+    local: &mut LocalLog<'_>,
     spu: SpuId,
-    partition: &PartitionId,
+
     position: &v1::ReplicaPosition,
     answer: &mut v1::ReplicaBatches,
 ) -> Option<replica_batches::Result> {
-    let replica = replicas.get_mut(partition)?;
+    let partition = &local.partition();
+    let (_, volume, replica) = local.split();
     let (own, reported) = (volume.cleaned(partition), cleaned_from_wire(position.cleaned));
     replica.cleaning_reports.on_report(spu, reported);
     let bounds = replica.cleaning_reports.bounds();
@@ -92,21 +92,18 @@ pub(crate) fn stuck_bytes(
 ) -> u64 {
     let lacks_room = room == ReplicaRoom::Stopped || !replica.paused_until.is_zero();
     let stuck = || {
-        let cleaning = logs.volume.cleaning(partition)?;
+        let cleaning = logs.volume().cleaning(partition)?;
         let is_stuck = cleaning.hold == Some(CleaningHold::NoRoom) || cleaning.freeable_bytes == 0;
-        is_stuck.then_some(logs.volume.log(partition)?.bytes)
+        is_stuck.then_some(logs.volume().log(partition)?.bytes)
     };
     if lacks_room { stuck().unwrap_or(0) } else { 0 }
 }
 
 /// Gives a follower the bounds of its leader.
-pub(crate) fn follow_bounds(
-    volume: &mut Volume,
-    replicas: &Replicas,
-    partition: &PartitionId,
-    mut bounds: CleaningBounds,
-) {
-    if replicas.get(partition).is_none_or(|replica| replica.settings.cleaning.is_none()) {
+pub(crate) fn follow_bounds(local: &mut LocalLog<'_>, mut bounds: CleaningBounds) {
+    let partition = &local.partition();
+    let (_, volume, replica) = local.split();
+    if replica.settings.cleaning.is_none() {
         return;
     }
     // A follower that is still copying these records would clean after every fetch.

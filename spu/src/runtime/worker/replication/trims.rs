@@ -11,22 +11,15 @@ use crate::replica::TrimRequest;
 use crate::runtime::convert::offset;
 use crate::runtime::worker::accounts::guards::guard;
 use crate::runtime::worker::accounts::spill::Spill;
-use crate::runtime::worker::logs::LocalLogs;
-use crate::runtime::worker::logs::context::Context;
 use crate::runtime::worker::logs::replica::{Replicas, Role};
+use crate::runtime::worker::logs::{LocalLog, LocalLogs};
 
 /// Lets the next fetches of a follower ask for a log that starts at `to`.
-pub(crate) fn ask_for_trim(
-    context: &Context,
-    volume: &mut Volume,
-    replicas: &mut Replicas,
-    partition: &PartitionId,
-    to: Offset,
-) {
+pub(crate) fn ask_for_trim(local: &mut LocalLog<'_>, to: Offset) {
+    let partition = &local.partition();
+    let (context, volume, replica) = local.split();
     let now = context.clock.now();
-    let Some((replica, log)) = replicas.get_mut(partition).zip(volume.log(partition)) else {
-        return;
-    };
+    let Some(log) = volume.log(partition) else { return };
     let Role::Follows(follower) = &mut replica.role else { return };
     let request = TrimRequest::new(follower.trim, (log.log_start, to), replica.settings.min_retention, now);
     volume.watchlist().note_change(*partition);
@@ -58,25 +51,27 @@ pub(crate) fn review_trim_requests(volume: &mut Volume, replicas: &mut Replicas,
 /// volume first.
 pub(crate) fn waits_for_trim(logs: &LocalLogs, request: Option<TrimRequest>) -> bool {
     request.is_some_and(|request| {
-        logs.volume.level().level >= DiskLevel::Throttle && !request.is_overdue(logs.now())
+        logs.volume().level().level >= DiskLevel::Throttle && !request.is_overdue(logs.now())
     })
 }
 
 /// Trims a log that this replica leads, if the follower at `position` asks for it. If the follower gets all that it
 /// has asked for, the `answer` is ready at once.
 pub(crate) fn trim_as_asked(
-    logs: &mut LocalLogs,
+    local: &mut LocalLog<'_>,
     spill: &Spill,
-    partition: &PartitionId,
     position: &v1::ReplicaPosition,
     answer: &mut v1::ReplicaBatches,
 ) {
-    let Some(replica) = logs.replicas.get(partition).filter(|_| position.trim_to > 0) else { return };
-    let guard = guard(logs, spill)(partition, &replica.role);
+    let partition = &local.partition();
+    if position.trim_to == 0 {
+        return;
+    }
+    let guard = guard(local, spill)(partition, &local.replica().role);
     // The follower's log must still continue this one.
     let to = offset(position.trim_to.min(position.log_end));
-    logs.volume.trim_for_follower(partition, (to, Duration::from_millis(position.trim_age_ms)), guard);
-    answer.log_start = logs.volume.log(partition).map_or(answer.log_start, |log| log.log_start.get());
+    local.volume_mut().trim_for_follower(partition, (to, Duration::from_millis(position.trim_age_ms)), guard);
+    answer.log_start = local.volume().log(partition).map_or(answer.log_start, |log| log.log_start.get());
     if answer.log_start >= position.trim_to {
         answer.result = Some(v1::replica_batches::Result::Batches(bytes::Bytes::new()));
     }
