@@ -14,6 +14,7 @@
 
 pub mod cluster;
 pub mod controller;
+mod decisions;
 pub mod election;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;

@@ -99,6 +99,10 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
         &["crate::raft_runtime", "crate::session", "plimsoll_host", "tokio::", "tracing::"],
     ),
     (
+        "controller/src/decisions",
+        &["crate::raft_runtime", "crate::session", "plimsoll_host", "tokio::", "tracing::"],
+    ),
+    (
         "controller/src/election",
         &["crate::raft_runtime", "crate::session", "plimsoll_host", "tokio::", "tracing::"],
     ),

@@ -374,7 +374,7 @@ impl Applying<'_> {
         if before.lossy_epoch != after.lossy_epoch {
             super::backup::doubt_groups(self.state, id);
         }
-        // A single replica has got this event before its registration, from `session::losses`.
+        // A single replica has got this event before its registration, from `decisions::losses`.
         if before.lossy_epoch != after.lossy_epoch && after.replicas.len() > 1 {
             self.event(event("unclean_election", leader_name(&before), leader_name(&after)));
         }

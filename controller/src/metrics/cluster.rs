@@ -9,7 +9,7 @@ use plimsoll_proto::v1::MetricsResponse;
 use plimsoll_proto::v1::MirrorSummary;
 
 use crate::cluster::ClusterState;
-use crate::session::hidden::filter_alert;
+use crate::session::access::hidden::filter_alert;
 
 const EVENTS: Family = counter("plimsoll_events", &["kind"], "Events of applied entries, by kind.");
 const NO_OPS: Family = counter(

@@ -1,7 +1,7 @@
 //! Notifications: which alert is sent to which receiver, and when.
 //!
 //! Pure: events and the time go in, batches come out. Only the leading controller runs this code, and
-//! `session::notify` does its IO.
+//! `session::leading::notify` does its IO.
 //!
 //! ```text
 //! judgement ------.

@@ -7,12 +7,14 @@ use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, admin_server::Admin};
 use tonic::{Request, Response, Status};
 
-use super::actions::{self, Requester};
 use super::shared::Shared;
-use super::{
-    access, alter, copies, duty, elect, events, feature_level, maintenance, members, metrics, move_plan,
-    notify, removal, requested_moves, status, topics, volume_drain,
-};
+use crate::session::access::actions::{self, Requester};
+use crate::session::access::{events, users};
+use crate::session::controllers::{feature_level, maintenance, members, metrics, status};
+use crate::session::leading::notify;
+use crate::session::nodes::{duty, removal, volume_drain};
+use crate::session::partitions::{elect, move_plan, requested_moves};
+use crate::session::topics::{alter, copies, lifecycle};
 
 /// Most events in one response.
 const EVENTS_MAX: u32 = 10_000;
@@ -77,7 +79,7 @@ fn allowed<T>(
     topic: impl FnOnce(&T) -> &str,
 ) -> Result<T, ErrorDetail> {
     let permit = Permit::of(&request)?;
-    let name = topics::name(topic(request.get_ref()))?;
+    let name = lifecycle::name(topic(request.get_ref()))?;
     // Every consumer group needs this topic. The controllers choose its settings.
     if operation != Operation::Create || name.as_str() != OFFSETS_TOPIC {
         permit.check(operation, Resource::Topic(name.as_str()))?;
@@ -93,8 +95,8 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::CreateTopicResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Create, |request| &request.name)?;
-        super::recovery::allow_change(&shared)?;
-        Ok(Response::new(topics::create(&shared, request).await?))
+        crate::session::store::recovery::allow_change(&shared)?;
+        Ok(Response::new(lifecycle::create(&shared, request).await?))
     }
 
     async fn delete_topic(
@@ -103,8 +105,8 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::DeleteTopicResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Delete, |request| &request.name)?;
-        super::recovery::allow_change(&shared)?;
-        Ok(Response::new(topics::delete(&shared, request).await?))
+        crate::session::store::recovery::allow_change(&shared)?;
+        Ok(Response::new(lifecycle::delete(&shared, request).await?))
     }
 
     async fn list_topics(
@@ -113,7 +115,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::ListTopicsResponse>, Status> {
         let permit = Permit::of(&request)?;
         let state = &self.shared.read().await?.state;
-        Ok(Response::new(topics::list(state, &permit.scope(), request.get_ref())?))
+        Ok(Response::new(lifecycle::list(state, &permit.scope(), request.get_ref())?))
     }
 
     async fn describe_topic(
@@ -121,9 +123,9 @@ impl Admin for AdminService {
         request: Request<v1::DescribeTopicRequest>,
     ) -> Result<Response<v1::DescribeTopicResponse>, Status> {
         let request = allowed(request, Operation::Describe, |request| &request.name)?;
-        let name = topics::name(&request.name)?;
+        let name = lifecycle::name(&request.name)?;
         let state = &self.shared.read().await?.state;
-        let (id, topic) = state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
+        let (id, topic) = state.topic_by_name(name.as_str()).ok_or_else(|| lifecycle::unknown(&name))?;
         let topic = Some(topic.describe(id));
         let version = state.version().0;
         Ok(Response::new(v1::DescribeTopicResponse { topic, version }))
@@ -139,7 +141,7 @@ impl Admin for AdminService {
             Err(_) if request.get_ref().stale => status::stale(&self.shared, &self.shared.raft.view()),
             Err(detail) => return Err(detail.into()),
         };
-        super::hidden::filter_status(&mut answer, &self.shared.raft.view().state, &scope);
+        crate::session::access::hidden::filter_status(&mut answer, &self.shared.raft.view().state, &scope);
         Ok(Response::new(answer))
     }
 
@@ -175,7 +177,10 @@ impl Admin for AdminService {
         request: Request<v1::MetricsRequest>,
     ) -> Result<Response<v1::MetricsResponse>, Status> {
         let (scope, mut metrics) = (Permit::of(&request)?.scope(), metrics::metrics(&self.shared).await?);
-        metrics.alerts.iter_mut().for_each(|alert| super::hidden::filter_alert(alert, &scope));
+        metrics
+            .alerts
+            .iter_mut()
+            .for_each(|alert| crate::session::access::hidden::filter_alert(alert, &scope));
         Ok(Response::new(metrics))
     }
 
@@ -193,7 +198,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::AlterTopicResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        super::recovery::allow_change(&shared)?;
+        crate::session::store::recovery::allow_change(&shared)?;
         Ok(Response::new(alter::alter(&shared, request).await?))
     }
 
@@ -203,7 +208,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::AddPartitionsResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        super::recovery::allow_change(&shared)?;
+        crate::session::store::recovery::allow_change(&shared)?;
         Ok(Response::new(alter::add_partitions(&shared, request).await?))
     }
 
@@ -213,7 +218,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::AddReplicasResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        super::recovery::allow_change(&shared)?;
+        crate::session::store::recovery::allow_change(&shared)?;
         Ok(Response::new(copies::add(&shared, request).await?))
     }
 
@@ -303,7 +308,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::ListAlertsResponse>, Status> {
         let (scope, mut listed) = (Permit::of(&request)?.scope(), notify::list(&self.shared)?);
         for alert in listed.alerts.iter_mut().filter_map(|status| status.alert.as_mut()) {
-            super::hidden::filter_alert(alert, &scope);
+            crate::session::access::hidden::filter_alert(alert, &scope);
         }
         Ok(Response::new(listed))
     }
@@ -335,14 +340,16 @@ impl Admin for AdminService {
         request: Request<v1::ConfigureObjectStoreRequest>,
     ) -> Result<Response<v1::ConfigureObjectStoreResponse>, Status> {
         let shared = self.asked_by(&request)?;
-        Ok(Response::new(super::backup::configure(&shared, request.into_inner()).await?))
+        Ok(Response::new(crate::session::store::backup::configure(&shared, request.into_inner()).await?))
     }
 
     async fn list_mirrors(
         &self,
         request: Request<v1::ListMirrorsRequest>,
     ) -> Result<Response<v1::ListMirrorsResponse>, Status> {
-        Ok(Response::new(super::mirrors::list(&self.shared, &Permit::of(&request)?.scope()).await?))
+        Ok(Response::new(
+            crate::session::topics::mirrors::list(&self.shared, &Permit::of(&request)?.scope()).await?,
+        ))
     }
 
     async fn change_mirrors(
@@ -350,7 +357,7 @@ impl Admin for AdminService {
         request: Request<v1::ChangeMirrorsRequest>,
     ) -> Result<Response<v1::ChangeMirrorsResponse>, Status> {
         let shared = self.asked_by(&request)?;
-        Ok(Response::new(super::mirrors::change(&shared, request.into_inner()).await?))
+        Ok(Response::new(crate::session::topics::mirrors::change(&shared, request.into_inner()).await?))
     }
 
     async fn change_settings(
@@ -359,14 +366,16 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::ChangeSettingsResponse>, Status> {
         let shared = self.asked_by(&request)?;
         let permit = Permit::of(&request)?;
-        Ok(Response::new(super::settings::change(&shared, &permit, request.into_inner()).await?))
+        Ok(Response::new(
+            crate::session::topics::settings::change(&shared, &permit, request.into_inner()).await?,
+        ))
     }
 
     async fn list_quotas(
         &self,
         _request: Request<v1::ListQuotasRequest>,
     ) -> Result<Response<v1::ListQuotasResponse>, Status> {
-        Ok(Response::new(super::quotas::list(&self.shared).await?))
+        Ok(Response::new(crate::session::access::quotas::list(&self.shared).await?))
     }
 
     async fn change_quotas(
@@ -374,7 +383,7 @@ impl Admin for AdminService {
         request: Request<v1::ChangeQuotasRequest>,
     ) -> Result<Response<v1::ChangeQuotasResponse>, Status> {
         let shared = self.asked_by(&request)?;
-        Ok(Response::new(super::quotas::change(&shared, request.into_inner()).await?))
+        Ok(Response::new(crate::session::access::quotas::change(&shared, request.into_inner()).await?))
     }
 
     async fn change_maintenance(
@@ -405,6 +414,6 @@ impl Admin for AdminService {
         request: Request<v1::ChangeAccessRequest>,
     ) -> Result<Response<v1::ChangeAccessResponse>, Status> {
         let permit = Permit::of(&request)?;
-        Ok(Response::new(access::change(&self.shared, &permit, request.into_inner()).await?))
+        Ok(Response::new(users::change(&self.shared, &permit, request.into_inner()).await?))
     }
 }

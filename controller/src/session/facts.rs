@@ -9,27 +9,13 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, SpuId, TopicId,
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::v1;
 
-use super::cluster_time::ClockHeard;
-use super::memory::MemoryReport;
-use super::reach::LinkFaults;
-use super::topic_sizes::{Report, TopicSizes};
 use crate::cluster::ClusterState;
+use crate::decisions::cluster_time::ClockHeard;
+use crate::decisions::heard::Heard;
+use crate::decisions::memory::MemoryReport;
+use crate::decisions::topic_sizes::{Report, TopicSizes};
 use crate::placement::{Facts, Sizes};
-
-/// The last heartbeat of one node.
-#[derive(Clone, Debug)]
-pub(super) struct Heard {
-    pub(super) incarnation: Incarnation,
-    pub(super) at: Duration,
-    pub(super) volumes: Vec<v1::VolumeFacts>,
-    pub(super) clock: ClockHeard,
-    /// Memory and files.
-    pub(super) process: Option<v1::ProcessFacts>,
-    /// True until its stream ends.
-    pub(super) is_open: bool,
-    /// True if its stream is encrypted.
-    pub(super) encrypted: bool,
-}
+use crate::session::leading::reach::LinkFaults;
 
 /// Another process that tried to register as a live node.
 #[derive(Clone, Debug)]

@@ -12,19 +12,20 @@ use plimsoll_proto::ids::{ControllerId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use tokio::sync::{mpsc, watch};
 
-use super::actions::Requester;
 use super::answer;
-use super::cluster_time::{self, ClusterTime};
+use super::clocks;
 use super::facts::FactsTable;
-use super::handover::{self, Urgency};
-use super::notify::{Judged, SharedBoard};
-use super::producer_ids::ProducerIds;
 use super::propagation::{Audience, Propagation};
 use crate::cluster::{ClusterState, Effect, Outcome, rules_of};
+use crate::decisions::cluster_time::ClusterTime;
 use crate::liveness::{Event, LivenessSettings};
 use crate::notify::NotifySettings;
 use crate::placement::{Layout, PlannerSettings};
 use crate::raft_runtime::{ProposeError, Proposed, RaftHandle, Vantage, View};
+use crate::session::access::actions::Requester;
+use crate::session::leading::notify::{Judged, SharedBoard};
+use crate::session::partitions::handover::{self, Urgency};
+use crate::session::topics::producer_ids::ProducerIds;
 
 /// Most events that wait for the judge. Further ones are dropped; the next heartbeat comes soon anyway.
 pub(super) const EVENTS_WAITING_MAX: usize = 4096;
@@ -145,7 +146,7 @@ pub struct Shared {
     pub(super) producer_ids: Arc<ProducerIds>,
     /// Changes of users and permissions take turns, because each replaces the result of the one before.
     pub(super) access_turn: Arc<tokio::sync::Mutex<()>>,
-    pub(super) backup_reports: super::backup::Reports,
+    pub(super) backup_reports: crate::session::store::backup::Reports,
     /// Alerts and their receivers while this controller leads.
     pub(super) board: watch::Sender<Option<SharedBoard>>,
     /// The last judgement of health, while this controller leads.
@@ -196,7 +197,7 @@ impl Shared {
                 events,
                 producer_ids,
                 access_turn: Arc::default(),
-                backup_reports: super::backup::Reports::default(),
+                backup_reports: crate::session::store::backup::Reports::default(),
                 board,
                 judgement: watch::Sender::new(None),
                 judged: watch::Sender::new(None),
@@ -313,7 +314,7 @@ impl Shared {
         let mut entry =
             v1::Entry { rules: rules_of(level), origin, change: Some(change), ..Default::default() };
         handover::prepare(self, &entry, urgency).await?;
-        entry.time_ms = cluster_time::entry_ms(self, &entry);
+        entry.time_ms = clocks::entry_ms(self, &entry);
         let proposed = self.raft.propose(entry, self.settings.propose_timeout).await;
         let proposed = proposed.map_err(answer::from_propose)?;
         let view = self.applied(proposed.index).await;
