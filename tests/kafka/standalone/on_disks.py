@@ -47,6 +47,7 @@ def a_few_gib_on_a_large_disk_are_enough(laptop: Laptop) -> None:
     assert re.search(r"\dMiB of [\d.]+GiB are free.* refused; delete other files.*disk plan", warning), (
         warning
     )
+    until("the next heartbeat", lambda: "DISK_FULL" in laptop.type("health", server, code=None).stdout)
     plan = laptop.type("disk plan", server).stdout
     assert "Other programs' files" in plan and "plimsoll topic" not in plan, plan
 
@@ -73,7 +74,7 @@ def health_names_the_file_that_grew_and_its_advice_ends_the_refusal(laptop: Lapt
     search = subprocess.run(["sh", "-c", way_out.partition(": ")[2]], capture_output=True, text=True)
     assert search.stdout.endswith(f"\t{disk}\n"), search
     [junk] = (path for path in disk.iterdir() if path.is_file() and path.stat().st_size > 1 << 20)
-    missing_mib = float(way_out.removeprefix("Free ").partition("MiB")[0])
+    missing_mib = float(way_out.removeprefix("  Free ").partition("MiB")[0])
     os.truncate(junk, junk.stat().st_size - int(missing_mib * (1 << 20)) - 4096)
     laptop.type("produce idle", server, "again\n")
 

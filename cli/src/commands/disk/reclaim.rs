@@ -82,7 +82,7 @@ pub(super) fn finding_of(findings: &[Finding], volume: &Chosen) -> Option<Findin
 impl Advised {
     /// Without `wide`, a volume that has no problem gets no advice to delete records, and no topic is to be deleted if less would do.
     pub(super) fn text(&self, wide: bool) -> String {
-        let is_needed = self.finding.is_some() || self.plan.missing_bytes > 0;
+        let is_needed = self.finding.is_some() || self.plan.recovery.is_some() || self.plan.missing_bytes > 0;
         let mut text = self.state() + &deletions(&self.plan);
         let is_shown = |bytes: u64| wide || (is_needed && bytes >= self.worthwhile_bytes);
         let cleanings = self.plan.cleanings.iter().filter(|log| is_shown(log.bytes));
