@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use plimsoll_host::config::ByteSize;
 
-use crate::text::{count, prose};
+use crate::text::prose;
 
 /// Rows of a table on one page.
 pub(crate) const ROWS_MAX: usize = 100;
