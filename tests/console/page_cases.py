@@ -157,6 +157,23 @@ def a_lag_counts_every_partition_once_and_tells_when_one_is_missing(rig: Rig) ->
 
 
 @case
+def a_replica_that_returns_does_not_double_the_lag_in_the_chart(rig: Rig) -> None:
+    page = rig.browser
+    rig.start(spus=3)
+    rig.run("topic create orders")
+    rig.run("produce orders", stdin="order\n" * 1350)
+    rig.run("group reset billing --topic orders --to earliest")
+    page.open(f"{rig.url}/group?name=billing")
+    page.wait("#records-behind strong", "1,350")
+    node = leader_of(rig, "orders", 0)
+    rig.cluster.kill(f"spu-{node}")
+    page.wait("#lacks", f"no answer from node {node}")
+    rig.cluster.start_node(node - 1)
+    until("a step of all nodes", lambda: page.text("#records-behind strong") == "1,350")
+    assert page.text("#records-behind figcaption .dim") == "peak 1,350"
+
+
+@case
 def records_are_counted_and_paged_without_their_gaps(rig: Rig) -> None:
     page = rig.browser
     rig.start()
