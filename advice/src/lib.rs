@@ -20,6 +20,7 @@ pub mod limits;
 pub mod loss;
 pub mod mirrors;
 pub mod moves;
+pub mod old_disks;
 mod permission;
 pub mod place;
 mod plan;

@@ -2,7 +2,8 @@
 //!
 //! The seed picks what else is lost: nothing, a page cache, one to three disks, or the bucket. It also picks whether there is a store and a
 //! back-up, which node is behind, and whether a node is killed during the recovery. Every acknowledged record that a disk or the
-//! store still has must come back at its offset, and a group must get each such job of a topic that deletes as it is read.
+//! store still has must come back at its offset, unless the command counts it as given up. A group must get each such job of a topic that
+//! deletes as it is read.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use plimsoll_advice::old_disks::left_behind;
 use plimsoll_client::{Client, Record, RecoverRequest, SpuId, SpuState, StartAt, TopicConfig};
 use plimsoll_controller::Controller;
 use plimsoll_controller::raft_runtime::RaftSettings;
@@ -190,7 +192,7 @@ impl Adoption<'_> {
         if also == Power {
             disks[&by_chance[0]].power_loss(PowerLoss::Tears { seed: self.random.next_u64() });
         }
-        let survived = self.survivors(also, &disks, &uploaded_to)?;
+        let mut survived = self.survivors(also, &disks, &uploaded_to)?;
         let has_catalog = store.is_some() && also != Bucket;
         if also == Bucket {
             store = store.map(|_| ObjectStore::new(self.random.next_u64()));
@@ -200,6 +202,15 @@ impl Adoption<'_> {
             survived.len()
         ));
         let mut new = Box::pin(Servers::start(host, NEW_PORT, disks, store, former)).await?;
+        if also == Bucket {
+            let count = async || Ok(left_behind(&new.client, SpuId(1)).await?);
+            let counted =
+                Box::pin(retry(self.observer, "count the records that are given up", count)).await?;
+            for (partition, offsets) in counted.into_iter().filter(|(it, _)| it.topic_id != jobs) {
+                self.observer.line(format!("a recovery counts {offsets:?} of {partition} as given up"));
+                survived.retain(|place, _| place.0 != partition || !offsets.contains(&place.1));
+            }
+        }
         Box::pin(self.recover(&mut new, has_catalog, lost, jobs)).await?;
         Box::pin(self.judge(&new.client, &survived, jobs)).await?;
         self.observer.line("a new controller has every record that has survived");
@@ -309,10 +320,7 @@ impl Adoption<'_> {
                 // Each record was on two disks.
                 AlsoLost::Nothing | AlsoLost::Power | AlsoLost::Disks(0 | 1) => true,
                 AlsoLost::Disks(_) => is_uploaded || files.records.contains(&(*place, value.clone())),
-                // The log that wins decides where a partition begins.
-                AlsoLost::Bucket => {
-                    !is_uploaded || files.starts.get(partition).is_none_or(|start| offset >= start)
-                }
+                AlsoLost::Bucket => !is_uploaded || files.records.contains(&(*place, value.clone())),
             }
         });
         Ok(survived)
@@ -433,8 +441,6 @@ fn uploaded_to(old: &Servers) -> BTreeMap<PartitionId, u64> {
 #[derive(Default)]
 struct Files {
     records: BTreeSet<(Place, Bytes)>,
-    /// The highest start among the logs of each partition.
-    starts: BTreeMap<PartitionId, u64>,
 }
 
 impl Files {
@@ -444,11 +450,12 @@ impl Files {
             let disk = with_newest_segments(Arc::new(disk.clone()))?;
             for log in find_logs(disk.as_ref())? {
                 let Some(partition) = log.partition.filter(|_| !log.is_store) else { continue };
-                let start = files.starts.entry(partition).or_default();
-                *start = log.verify(disk.as_ref())?.log_start.get().max(*start);
+                let start = log.verify(disk.as_ref())?.log_start;
                 log.walk(disk.as_ref(), |seen| {
                     if let Seen::Batch(batch) = seen {
                         let records = batch.records().into_iter().flatten().flatten();
+                        // A segment may begin with records that its log has deleted.
+                        let records = records.filter(|it| it.offset >= start);
                         let found =
                             records.map(|it| ((partition, it.offset.get()), it.value.unwrap_or_default()));
                         files.records.extend(found);

@@ -125,6 +125,31 @@ pub(crate) async fn without_a_store_the_records_and_groups_come_back(_: Store) -
     says(&new.cluster, "topic create fresh", 0, "").await.map(drop)
 }
 
+pub(crate) async fn without_the_bucket_the_records_of_a_replica_that_was_behind_are_counted(
+    store: Store,
+) -> Result<()> {
+    let mut old = Rig::start(&store, 2, TopicConfig { uploads_paused: true, ..config(2) }).await?;
+    old.until("both replicas", |old| old.info().in_sync.len() == 2).await?;
+    old.produce(0..100).await?;
+    let behind = 3 - old.info().leader;
+    old.cluster.spu(behind).kill();
+    old.says(&["topic", "alter", "t", "--uploads", "on"], "paused -> on").await?;
+    old.produce(100..200).await?;
+    old.evicted(200).await?;
+    old.says(&["topic", "alter", "t", "--uploads", "paused"], "on -> paused").await?;
+    old.cluster.controller(1).kill();
+
+    let new = adopting(&mut old, 2, &[1, 2], &[]).await?;
+    let recover = format!("cluster recover --disks-only --name {}=t", old.partition.topic_id);
+    for flags in ["", " --dry-run"] {
+        says(&new, &format!("{recover}{flags}"), 1, "gives up 100 records").await?;
+    }
+    says(&new, &format!("{recover} --force"), 0, "offsets 0 to 99 of").await?;
+    let new = Rig::of(new, None).await?;
+    new.produce(200..210).await?;
+    new.has(200..210).await
+}
+
 pub(crate) async fn a_take_over_asks_before_retention_deletes_records_on_the_disks(
     store: Store,
 ) -> Result<()> {

@@ -254,6 +254,26 @@ pub(crate) async fn a_copy_keeps_deleted_records_until_it_has_the_commits(store:
     new.has(10..210).await
 }
 
+pub(crate) async fn a_recovery_counts_the_records_that_a_group_would_skip(store: Store) -> Result<()> {
+    let old = backed_up(&store, config(1)).await?;
+    old.produce(0..100).await?;
+    commit(&old, 10).await?;
+    let _open = hold_backup(&old).await?;
+    commit(&old, 60).await?;
+    old.client.admin().delete_records(old.partition, Offset::new(60)?).await?;
+    old.until("the manifest has the start", |old| old.log().listed_from == 60).await?;
+    drop(old);
+
+    let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
+    for flags in ["", " --dry-run", " --expired keep"] {
+        says(&new, &format!("cluster recover{flags}"), 1, "group billing would skip 50 records of t").await?;
+    }
+    says(&new, "cluster recover --force", 0, "1 group").await?;
+    let new = Rig::of(new, None).await?;
+    assert_eq!(committed(&new).await?, Some(60));
+    new.has(60..100).await
+}
+
 pub(crate) async fn a_lost_bucket_starts_afresh_with_what_the_disks_have(store: Store) -> Result<()> {
     let old = backed_up(&store, config(2)).await?;
     old.client.admin().create_topic("plain", local(1)).await?;

@@ -53,6 +53,7 @@ mod directory {
         losses::a_stray_producer_and_a_late_partition_do_no_harm,
         losses::too_little_room_is_told_and_remote_storage_is_the_way_out,
         losses::a_copy_keeps_deleted_records_until_it_has_the_commits,
+        losses::a_recovery_counts_the_records_that_a_group_would_skip,
         losses::a_lost_bucket_starts_afresh_with_what_the_disks_have,
         losses::a_recovery_asks_before_retention_deletes_its_records,
         losses::a_recovery_asks_before_a_size_limit_deletes_its_records,
@@ -62,6 +63,7 @@ mod directory {
         adoption::new_controllers_take_over_the_disks_and_the_objects_without_a_backup,
         adoption::a_take_over_waits_for_each_disk_that_is_not_called_lost,
         adoption::a_take_over_asks_before_retention_deletes_records_on_the_disks,
+        adoption::without_the_bucket_the_records_of_a_replica_that_was_behind_are_counted,
         adoption::without_a_store_the_records_and_groups_come_back,
         recovery::a_leader_that_lacks_records_takes_them_from_the_backup,
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use plimsoll_advice::health::{self, Code};
-use plimsoll_advice::words;
-use plimsoll_client::{Client, ClusterId, RecoverRequest, RecoverResponse, SpuState};
+use plimsoll_advice::{old_disks, words};
+use plimsoll_client::{Client, ClusterId, RecoverRequest, RecoverResponse, SpuId, SpuState};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use serde::Serialize;
@@ -44,9 +44,12 @@ pub(crate) struct RecoverArgs {
     /// Begins even if the topics do not fit the disks
     #[arg(long)]
     ignore_room: bool,
-    /// If retention would delete recovered records at once: keep removes those limits, delete accepts the loss
+    /// If retention would delete recovered records at once: keep removes those limits, delete accepts the loss, and lets groups skip deleted records
     #[arg(long, value_name = "CHOICE", value_parser = ["keep", "delete"])]
     expired: Option<String>,
+    /// Accepts each loss of records for which the command would refuse to begin
+    #[arg(long)]
+    force: bool,
     /// Also waits for the download of the records, and shows what is left; the default on a terminal
     #[arg(long)]
     wait: bool,
@@ -100,9 +103,10 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     let online =
         client.metadata().spus.iter().find(|(_, spu)| spu.state() == SpuState::Online).map(|(id, _)| *id);
-    let node = client.node(online.ok_or_else(|| {
+    let online = online.ok_or_else(|| {
         Failure::new(exit::Code::NotFound, "no storage node is online; try `plimsoll cluster wait`")
-    })?);
+    })?;
+    let node = client.node(online);
     let request = |folder, dry_run| RecoverRequest {
         folder,
         take_over: args.take_over,
@@ -116,7 +120,7 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
         uses_remote_storage: args.remote_storage,
         ignores_room: args.ignore_room,
         keeps_expired: args.expired.as_deref() == Some("keep"),
-        deletes_expired: args.expired.as_deref() == Some("delete"),
+        deletes_expired: args.force || args.expired.as_deref() == Some("delete"),
     };
     if args.take_over && !args.fence_running_cluster {
         say("looking at the back-up, and for signs that its cluster still runs; this can take a minute");
@@ -125,6 +129,9 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
         node.recover(request(args.from.map(|id| id.to_string()).unwrap_or_default(), true)).await?;
     if !found.was_recovered {
         sources(&found, host.clock.wall_ms()).into_iter().for_each(say);
+    }
+    if args.disks_only {
+        Box::pin(check_left_behind(&client, online, args.force)).await?;
     }
     if found.has_newer_offsets {
         say(
@@ -179,6 +186,30 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
     };
     Change::with(args.change, format!("recover {what}"), format!("recovered {what}"), detail)
         .print(args.change)
+}
+
+/// Names the records that only a replica which was behind has, and refuses to give them up without `force`.
+async fn check_left_behind(client: &Client, asked: SpuId, force: bool) -> Result<(), Failure> {
+    let mut records = 0u64;
+    for (partition, offsets) in old_disks::left_behind(client, asked).await? {
+        say(format!(
+            "offsets {} to {} of {}/{} do not come back, because another replica has evicted or deleted them",
+            offsets.start,
+            offsets.end - 1,
+            partition.topic_id,
+            partition.index
+        ));
+        records = records.saturating_add(offsets.end - offsets.start);
+    }
+    if records == 0 || force {
+        return Ok(());
+    }
+    let why = format!(
+        "EXPECTATION_FAILED: the recovery gives up {} that only some replicas still have\n\
+         stop the nodes and save them with `plimsoll log export`, if you need them; --force accepts the loss",
+        counted(records, "record")
+    );
+    Err(Failure::new(exit::Code::Failed, why))
 }
 
 /// Tells where the records come from, and which ones do not come back.

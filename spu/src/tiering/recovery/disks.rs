@@ -31,6 +31,10 @@ impl OldDisks {
         self.0.iter().find(|found| found.topic_id == topic.topic_id).map_or(&[], |found| &found.partitions)
     }
 
+    pub(super) fn has_offset_store(&self, index: u32) -> bool {
+        self.0.iter().any(|found| is_internal(&found.name) && found.partitions.contains(&index))
+    }
+
     /// Cluster time from which the age of the oldest records of a topic counts.
     pub(super) fn first_appended_ms(&self, topic: &v1::TopicInfo) -> Option<u64> {
         self.0.iter().find(|found| found.topic_id == topic.topic_id)?.first_appended_ms

@@ -13,6 +13,7 @@ mod order;
 mod other_backups;
 mod steps;
 mod topics;
+mod unread;
 
 use std::sync::Arc;
 use std::time::Duration;

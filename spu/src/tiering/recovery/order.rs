@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::disks::{OldDisks, WITHOUT_CATALOG};
 use super::steps::Steps;
 use super::topics::without_expiry;
-use super::{Outcome, invalid};
+use super::{Outcome, invalid, unread};
 
 /// A running cluster renews its claim each minute.
 const WATCH_MAX: Duration = Duration::from_secs(70);
@@ -60,12 +60,12 @@ impl Order {
         if !has_begun && self.request.take_over {
             disks.check_lost(&steps.reports.image(), &catalog, &self.request)?;
         }
-        let now_ms = steps.reports.node.cluster_ms().unwrap_or_else(|| steps.reports.host.clock.wall_ms());
-        let expired_topics =
-            if has_begun { Vec::new() } else { self.expired_topics(&catalog, &disks, now_ms)? };
         if !has_begun && self.request.take_over && !self.request.fences_running {
             self.check_stopped(folder, &catalog).await?;
         }
+        let now_ms = steps.reports.node.cluster_ms().unwrap_or_else(|| steps.reports.host.clock.wall_ms());
+        let expired_topics =
+            if has_begun { Vec::new() } else { self.check_losses(folder, &catalog, &disks, now_ms).await? };
         let begins = !has_begun && !self.request.dry_run;
         if begins && self.request.take_over {
             claim = Some(steps.read(|| backups.fence(folder)).await?);
@@ -171,9 +171,11 @@ impl Order {
         )))
     }
 
-    /// The topics that would delete recovered records at once. Refuses them, unless the request says what to do with them.
-    fn expired_topics(
+    /// Returns the topics that would delete recovered records at once. Refuses them, and groups that would skip records, unless
+    /// the request says what to do. One refusal names both losses, because one field of the request accepts both.
+    async fn check_losses(
         &self,
+        folder: ClusterId,
         catalog: &v1::BackupCatalog,
         disks: &OldDisks,
         now_ms: u64,
@@ -187,14 +189,24 @@ impl Order {
                 .feature_level
                 .require(Feature::KeptExpired)
                 .map_err(|detail| *detail)?;
-        } else if !names.is_empty() && !self.request.deletes_expired {
-            return Err(invalid(format!(
+        }
+        if self.request.deletes_expired {
+            return Ok(names);
+        }
+        let mut losses = Vec::new();
+        if !names.is_empty() && !self.request.keeps_expired {
+            losses.push(format!(
                 "retention would delete records of {} as soon as they are back, even unread ones; \
                  `--expired keep` removes the limits that would do so, and `--expired delete` accepts the loss",
                 names.join(", ")
-            )));
+            ));
         }
-        Ok(names)
+        if let Some(skipped) = Box::pin(unread::skipped(&self.steps, folder, catalog, disks)).await? {
+            losses.push(format!(
+                "the store has deleted records that its groups have not committed: {skipped}; --force accepts the loss"
+            ));
+        }
+        if losses.is_empty() { Ok(names) } else { Err(invalid(losses.join("; "))) }
     }
 
     /// Watches the store until a running cluster would have written to it.
