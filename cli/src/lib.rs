@@ -258,8 +258,8 @@ mod tests {
 
     #[test]
     fn the_reference_names_every_command() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md"));
-        let page = page.expect("docs/cli.md");
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md"));
+        let page = page.expect("docs/reference/cli.md");
         let mut all = Vec::new();
         commands(&Arguments::command(), "", &mut all);
         let missing: Vec<_> = all
@@ -268,7 +268,7 @@ mod tests {
             .filter(|words| !words.starts_with("plimsoll config") && words.as_str() != "plimsoll")
             .filter(|words| !page.contains(&format!("`{words}`")))
             .collect();
-        assert!(missing.is_empty(), "docs/cli.md lacks {missing:?}");
+        assert!(missing.is_empty(), "docs/reference/cli.md lacks {missing:?}");
     }
 
     #[test]

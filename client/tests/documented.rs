@@ -133,9 +133,12 @@ fn every_example_program_is_run_against_a_cluster() {
 fn the_guide_begins_with_a_whole_program_that_is_run() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let text = |path: &str| std::fs::read_to_string(root.join(path)).expect("text");
-    let (guide, program) = (text("../docs/client.md"), text("examples/first_steps.rs"));
+    let (guide, program) = (text("../docs/tasks/client.md"), text("examples/first_steps.rs"));
     let program = program.split_once("\nuse ").map(|(_, rest)| format!("use {rest}")).expect("a program");
-    assert!(guide.contains(&format!("```rust\n{program}```\n")), "docs/client.md has another first program");
+    assert!(
+        guide.contains(&format!("```rust\n{program}```\n")),
+        "docs/tasks/client.md has another first program"
+    );
 }
 
 /// Programs may match these enums without an arm for others. A new error must be a `Reason`, which they can't match like that.

@@ -9,7 +9,7 @@ use serde::Serialize;
 pub struct Held {
     pub topic: String,
     pub bytes: u64,
-    /// The name of the reason, as `docs/disk-full.md` lists it.
+    /// The name of the reason, as `docs/reference/disk-full.md` lists it.
     pub hold: &'static str,
     /// The step that releases these bytes.
     pub release: &'static str,

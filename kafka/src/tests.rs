@@ -323,7 +323,7 @@ fn answers_of_controllers_can_be_written_at_every_version() {
 
 #[test]
 fn the_manual_has_the_same_table() {
-    let manual = include_str!("../../docs/kafka.md");
+    let manual = include_str!("../../docs/reference/kafka.md");
     let row = |api: &crate::wire::Api| format!("| {:?} | {} to {} |", api.key, api.min, api.max);
     let wanted: Vec<String> = APIS.iter().map(row).collect();
     let (_, table) = manual.split_once("| request | versions |\n|---|---|\n").expect("a table of requests");

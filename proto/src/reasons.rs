@@ -1,7 +1,7 @@
 //! The meaning of each error, in one table.
 //!
 //! Servers take the gRPC code from it, the SDK its retry advice, and the command line its exit code and
-//! remedy. A test compares it with the table in `docs/protocol.md`.
+//! remedy. A test compares it with the table in `docs/reference/protocol.md`.
 
 use tonic::Code;
 
@@ -375,9 +375,10 @@ mod tests {
     #[test]
     fn the_manual_has_this_table() {
         let manual =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/protocol.md")).unwrap();
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/protocol.md"))
+                .unwrap();
         let table = page();
-        assert!(manual.contains(&table), "docs/protocol.md must have this table:\n\n{table}\n");
+        assert!(manual.contains(&table), "docs/reference/protocol.md must have this table:\n\n{table}\n");
     }
 
     #[test]

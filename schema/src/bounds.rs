@@ -1,4 +1,4 @@
-//! The limits that keep the memory and the time for a schema and a record small (`docs/limits.md`). Pure.
+//! The limits that keep the memory and the time for a schema and a record small (`docs/reference/limits.md`). Pure.
 
 use std::io;
 

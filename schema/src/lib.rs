@@ -1,4 +1,4 @@
-//! Shows Avro, Protobuf and JSON Schema records as JSON, through a schema registry (`docs/schemas.md`).
+//! Shows Avro, Protobuf and JSON Schema records as JSON, through a schema registry (`docs/tasks/schemas.md`).
 //!
 //! ```text
 //!   key or value --> frame: the id of its schema --> cache <-- registry --> { avro | protobuf } --> JSON

@@ -2,7 +2,7 @@
 
 Each subject is measured at a tenth of its number, and then at all of it. The cost of a request is the
 processor time of the node, so other work on the machine changes it little. The node has the memory that
-docs/sizing.md asks for.
+docs/tasks/sizing.md asks for.
 """
 
 import contextlib
@@ -146,7 +146,7 @@ class Subject:
     """Something of which a node can have many."""
 
     limit = 20_000
-    # As docs/sizing.md asks.
+    # As docs/tasks/sizing.md asks.
     memory_kib_each = 0
 
     def __init__(self, node: Node) -> None:

@@ -100,7 +100,7 @@ def check(world: World, part: str) -> None:
     objects = release.validated(values)
     authority = Authority(world.folder / f"authority-{part}")
     authority.issue_rendered(release, objects)
-    # The names that docs/kubernetes.md asks for.
+    # The names that docs/tasks/kubernetes.md asks for.
     names = [f"*.{release.domain('controller')}", f"*.{release.domain('spu')}", release.domain("kafka")]
     authority.issue(
         release, {"secretName": "own", "dnsNames": names, "usages": ["server auth", "client auth"]}

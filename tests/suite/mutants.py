@@ -2,7 +2,7 @@
 """Puts each defect of tests/mutants into a copy of the sources, and requires that its test fails there.
 
 The test must pass without the defect. A test that does not compile, hangs or dies has not found the defect.
-The copy and its build stay in target/mutants. docs/proofs.md tells how to add a mutant.
+The copy and its build stay in target/mutants. docs/contributing/proofs.md tells how to add a mutant.
 """
 
 import argparse

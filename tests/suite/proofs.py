@@ -1,7 +1,7 @@
 """Runs the proofs, and prints one line for each: "PROOF name cases=N failed=N skipped=N ...".
 
 The status is 0 only if nothing failed. Cases that can't run on this machine are skipped with a reason.
-docs/proofs.md explains each proof. PLIMSOLL_SEED repeats model, cleaning, reservation, real-disks, fuzz and
+docs/contributing/proofs.md explains each proof. PLIMSOLL_SEED repeats model, cleaning, reservation, real-disks, fuzz and
 controller-journal. PLIMSOLL_PROVE_MINUTES=10 shortens offsets-commits.
 """
 

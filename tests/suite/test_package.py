@@ -25,6 +25,6 @@ class Manual(unittest.TestCase):
         for settings, host in [("controller.toml", "controller-1"), ("spu.toml", "node-1")]:
             text = (ROOT / "deploy/package" / settings).read_text()
             ports = re.findall(r'http_listen = "[\d.]+:(\d+)', text)
-            for example in ["docs/metrics.md", "deploy/prometheus/prometheus.yaml"]:
+            for example in ["docs/reference/metrics.md", "deploy/prometheus/prometheus.yaml"]:
                 scraped = re.findall(rf'"{host}[a-z.]*:(\d+)', (ROOT / example).read_text())
                 self.assertEqual(scraped, ports, example)

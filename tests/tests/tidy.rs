@@ -113,7 +113,7 @@ fn what_documents_point_at_exists() {
 #[test]
 fn each_promise_names_tests_that_exist() {
     let read = |path: &str| std::fs::read_to_string(root().join(path)).expect("a text file");
-    let (contract, proofs) = (read("docs/disk-full.md"), read("docs/proofs.md"));
+    let (contract, proofs) = (read("docs/reference/disk-full.md"), read("docs/contributing/proofs.md"));
     let sources: String = texts().filter(|(path, _)| path.ends_with(".rs")).map(|(_, text)| text).collect();
     let promises = contract.split("\n## ").find(|part| part.starts_with("Promises")).expect("the promises");
     let numbers: Vec<u8> =
@@ -128,7 +128,10 @@ fn each_promise_names_tests_that_exist() {
                 Some(("test", name)) => sources.contains(&format!("fn {name}(")),
                 _ => false,
             };
-            assert!(exists, "docs/proofs.md, promise {number}: '{named}' is no proof, scenario or test");
+            assert!(
+                exists,
+                "docs/contributing/proofs.md, promise {number}: '{named}' is no proof, scenario or test"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The contents of objects (`docs/formats.md`). Pure.
+//! The contents of objects (`docs/contributing/formats.md`). Pure.
 //!
 //! ```text
 //!   manifest:  [ object | object | page | page | object | object ]      in the order of their offsets

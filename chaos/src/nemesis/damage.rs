@@ -13,7 +13,7 @@ use rustix::fs::{Mode, OFlags};
 
 /// Number of damaged bytes in a row.
 const BAD_BYTES: u64 = 4 << 10;
-/// Position and length of the seal in an offset index. It tells the content of the whole segment (docs/formats.md).
+/// Position and length of the seal in an offset index. It tells the content of the whole segment (docs/contributing/formats.md).
 const SEAL: (u64, u64) = (32, 48);
 /// With fewer segments, there is no segment between the first and the last.
 const SEGMENTS_MIN: usize = 4;
@@ -136,7 +136,7 @@ fn log_of(folder: &Path, segment: Segment) -> anyhow::Result<PathBuf> {
     }))
 }
 
-/// Position of the slot with the highest sequence. Each of the two slots has 4 KiB (docs/formats.md).
+/// Position of the slot with the highest sequence. Each of the two slots has 4 KiB (docs/contributing/formats.md).
 fn newest_slot(file: &Path) -> anyhow::Result<u64> {
     let bytes = std::fs::read(file)?;
     let sequence = |slot: usize| bytes.get(slot + 8..slot + 16);

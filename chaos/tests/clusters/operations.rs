@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/lab.md` without changes.
+//! Runs the commands of `docs/contributing/lab.md` without changes.
 
 use std::path::Path;
 use std::process::Command;
@@ -60,7 +60,7 @@ fn the_page_on_operations_works_as_it_is_written() {
     }
     let binary = plimsoll_host::process::find_binary().expect("cargo build -p plimsoll-cli comes first");
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace");
-    let page = std::fs::read_to_string(top.join("docs/lab.md")).expect("the page");
+    let page = std::fs::read_to_string(top.join("docs/contributing/lab.md")).expect("the page");
     let script = format!("set -euo pipefail\nset -x\n{}", commands(&page));
     let lab = std::env::temp_dir().join(format!("plimsoll-lab-{}", std::process::id()));
     let _cleanup = Cleanup(&lab);

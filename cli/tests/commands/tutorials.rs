@@ -71,10 +71,10 @@ fn run(name: &str) {
 
 #[test]
 fn the_first_ten_minutes_go_as_they_are_written() {
-    run("first-steps.md");
+    run("start/first-steps.md");
 }
 
 #[test]
 fn the_disk_fills_and_recovers_as_it_is_written() {
-    run("first-full-disk.md");
+    run("start/first-full-disk.md");
 }

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values, and docs/configuration.md the keys in `settings`.
+# docs/tasks/kubernetes.md explains these values, and docs/reference/configuration.md the keys in `settings`.
 image: localhost/plimsoll:latest
 imagePullSecrets: []
 clusterDomain: cluster.local

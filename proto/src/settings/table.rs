@@ -182,7 +182,7 @@ settings! {
         .flag("remote-storage")
         .kafka("remote.storage.enable", "false", Values::Boolean)
         .kafka_default("plimsoll.remote.storage.enable")
-        .page("object-store.md");
+        .page("../tasks/object-store.md");
 
     LOCAL_RETENTION = local_retention_ms, local_retention(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Age at which uploaded records leave the disks. Without a limit they stay while there is room",
@@ -207,7 +207,7 @@ settings! {
         .flag("spill")
         .kafka("plimsoll.spill", "allowed", Values::OneOf(&["allowed", "never"]))
         .kafka_default("plimsoll.spill")
-        .page("object-store.md#spill-when-a-disk-fills");
+        .page("../tasks/object-store.md#spill-when-a-disk-fills");
 
     KEEPS_UNREAD = keeps_unread, keeps_unread(bool), Kind::Choice(AT_LIMIT),
         "Whether a size limit deletes records that a group has not read, or refuses producers",

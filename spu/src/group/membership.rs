@@ -1,6 +1,6 @@
 //! The members of a Kafka group as the log of offsets stores them: one Protocol Buffers message for each group.
 //!
-//! These types are a stored format (`docs/formats.md`). Never change or reuse a tag.
+//! These types are a stored format (`docs/contributing/formats.md`). Never change or reuse a tag.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -30,7 +30,7 @@ pub enum StartError {
     },
     /// The data directory belongs to another node or cluster. Exit code 5.
     #[error(
-        "{0}; start it with the id and the controllers that it belongs to, or give another --data-dir; if those are lost, see docs/recovery.md"
+        "{0}; start it with the id and the controllers that it belongs to, or give another --data-dir; if those are lost, see docs/tasks/recovery.md"
     )]
     OtherIdentity(String),
     /// The data directory can't be opened. Exit code 1.

@@ -1,4 +1,4 @@
-"""The recipe of docs/moving.md for moving from Apache Kafka, with the settings that the page shows."""
+"""The recipe of docs/tasks/moving.md for moving from Apache Kafka, with the settings that the page shows."""
 
 import json
 import re
@@ -17,7 +17,7 @@ from .observer import Observer
 from .program import running, write_properties
 from .trial import Place
 
-PAGE = Path(__file__).parents[3] / "docs/moving.md"
+PAGE = Path(__file__).parents[3] / "docs/tasks/moving.md"
 ORDERS, PRICES = "orders", "prices"
 TOPICS = {ORDERS: {"retention.ms": "86400000"}, PRICES: {"cleanup.policy": "compact"}}
 PARTITIONS = 2

@@ -1,4 +1,4 @@
-"""The two ways back of docs/moving.md."""
+"""The two ways back of docs/tasks/moving.md."""
 
 import dataclasses
 import functools

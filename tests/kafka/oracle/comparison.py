@@ -76,7 +76,7 @@ def run_oracle(binary: Path, folder: Path) -> Counter[str]:
     if os.environ.get(WRITE_PAGE) == "1":
         differences.PAGE.write_text(page)
     stale = [f"{WRITE_PAGE}=1 corrects it"] if differences.PAGE.read_text() != page else []
-    return outcomes + judge("docs/kafka.md has the list of differences", stale)
+    return outcomes + judge("docs/reference/kafka.md has the list of differences", stale)
 
 
 def run_apache_kafka(binary: Path, builds: Path, folder: Path) -> Counter[str]:

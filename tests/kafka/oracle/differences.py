@@ -9,7 +9,7 @@ from pathlib import Path
 from .answers import Answers, ranges
 
 LIST = Path(__file__).with_name("differences.toml")
-PAGE = Path(__file__).parents[3] / "docs/kafka.md"
+PAGE = Path(__file__).parents[3] / "docs/reference/kafka.md"
 BEGIN, END = "<!-- differences -->\n", "<!-- end of differences -->"
 ABSENT = "-"
 

@@ -1,4 +1,4 @@
-"""The ways of docs/in-tests.md."""
+"""The ways of docs/start/in-tests.md."""
 
 import contextlib
 import json
@@ -21,7 +21,7 @@ IMAGE = ROOT / "deploy/container"
 
 
 def example(language: str) -> str:
-    page = (ROOT / "docs/in-tests.md").read_text()
+    page = (ROOT / "docs/start/in-tests.md").read_text()
     return page.split(f"```{language}\n")[1].split("```")[0]
 
 

@@ -1,4 +1,4 @@
-"""The recipes of docs/bundled-kafka.md."""
+"""The recipes of docs/start/bundled-kafka.md."""
 
 import json
 import os
@@ -20,7 +20,7 @@ from .as_fixture import IMAGE
 from .laptop import PATIENCE_S, ROOT, Laptop, Server, until
 from .on_disks import mounted
 
-PAGE = ROOT / "docs/bundled-kafka.md"
+PAGE = ROOT / "docs/start/bundled-kafka.md"
 FULL_S = 180
 # Room for the headers of a batch and of its record.
 OVERHEAD_BYTES = 16384

@@ -1,4 +1,4 @@
-"""The settings and commands of docs/one-machine.md. This module also runs the recipes for a bundled Kafka."""
+"""The settings and commands of docs/start/one-machine.md. This module also runs the recipes for a bundled Kafka."""
 
 import contextlib
 import json
@@ -21,12 +21,12 @@ from .laptop import ROOT, Laptop, until, write_with_kafka
 from .on_disks import mounted
 
 ONE_MACHINE = "one-machine"
-# Exact versions, which docs/bundled-kafka.md names.
+# Exact versions, which docs/start/bundled-kafka.md names.
 SENTRY_PACKAGES = ["sentry-arroyo==2.48.0", "sentry-kafka-schemas==3.0.2", "confluent-kafka==2.16.2"]
 
 
 def examples(heading: str, language: str) -> list[str]:
-    section = (ROOT / "docs/one-machine.md").read_text().split(f"## {heading}\n")[1].split("\n## ")[0]
+    section = (ROOT / "docs/start/one-machine.md").read_text().split(f"## {heading}\n")[1].split("\n## ")[0]
     return re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)
 
 

@@ -109,10 +109,10 @@ def kills_and_deleted_log_files_keep_nothing_down(laptop: Laptop) -> None:
 
     shutil.rmtree(laptop.home / "data/controller/journal")
     advice = laptop.type("standalone --free-ports --data-dir data", code=None).stderr.splitlines()[-1]
-    assert "docs/recovery.md" in advice and " --" not in advice, advice
+    assert "docs/tasks/recovery.md" in advice and " --" not in advice, advice
     shutil.rmtree(laptop.home / "data/controller")
     advice = laptop.type("standalone --free-ports --data-dir data", code=5).stderr.splitlines()[-1]
-    assert "docs/recovery.md" in advice and re.findall(r"--[a-z-]+", advice) == ["--data-dir"], advice
+    assert "docs/tasks/recovery.md" in advice and re.findall(r"--[a-z-]+", advice) == ["--data-dir"], advice
 
 
 def a_full_disk_is_healthy_for_consumers_and_the_journal_is_no_other_file(laptop: Laptop) -> None:

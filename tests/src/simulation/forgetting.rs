@@ -2,7 +2,7 @@
 //!
 //! A full disk that copies on write has no room for a checkpoint, so a trim leaves only a marker. A replica that starts with
 //! this marker forgets its producers. If it leads before its leader has told it of them, a batch in flight ends as UNKNOWN.
-//! `docs/formats.md` states this limit.
+//! `docs/contributing/formats.md` states this limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -144,7 +144,7 @@ async fn is_tidy(observer: &Observer, store: &ObjectStore, doomed: TopicId) -> R
     Ok(())
 }
 
-/// The offsets in the name of an object (`docs/formats.md`).
+/// The offsets in the name of an object (`docs/contributing/formats.md`).
 pub(super) fn offsets(name: &str) -> Option<(u64, u64)> {
     let mut parts = name.rsplit('-').skip(1).map(str::parse::<u64>);
     let to = parts.next()?.ok()?;

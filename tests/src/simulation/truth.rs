@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::faults::Node;
 
 /// Length of the start of a record batch, up to the last offset delta. The layout is described in
-/// docs/formats.md.
+/// docs/contributing/formats.md.
 const HEAD_BYTES: usize = 27;
 
 /// Bytes of each segment, by the folder of its log and its base offset.

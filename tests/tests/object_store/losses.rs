@@ -1,4 +1,4 @@
-//! The answers of `docs/recovery.md` to "what did you lose?", and the steps beside them.
+//! The answers of `docs/tasks/recovery.md` to "what did you lose?", and the steps beside them.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Exports and imports: records byte for byte, through a file or a pipe. `docs/formats.md` describes the format.
+//! Exports and imports: records byte for byte, through a file or a pipe. `docs/contributing/formats.md` describes the format.
 
 mod format;
 pub(crate) mod import;

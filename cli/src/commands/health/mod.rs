@@ -212,6 +212,6 @@ mod tests {
         };
         let rows: String = CODES.iter().map(row).collect();
         let table = format!("| code | severity | problem |\n|---|---|---|\n{rows}");
-        crate::pages::assert_tables("health.md", "codes", &[("health", table)]);
+        crate::pages::assert_tables("reference/health.md", "codes", &[("health", table)]);
     }
 }

@@ -2,7 +2,7 @@
 //! variable.
 //!
 //! Each server has one table with all its keys. Flags, environment variables, the merging of settings and
-//! `docs/configuration.md` follow from it. A test compares the table with the settings.
+//! `docs/reference/configuration.md` follow from it. A test compares the table with the settings.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

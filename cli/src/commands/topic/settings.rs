@@ -158,6 +158,6 @@ mod tests {
         let table = format!(
             "| flag | Kafka's name (of the cluster's default) | default | meaning |\n|---|---|---|---|\n{rows}"
         );
-        crate::pages::assert_tables("topics.md", "settings", &[("a topic", table)]);
+        crate::pages::assert_tables("reference/topics.md", "settings", &[("a topic", table)]);
     }
 }

@@ -20,7 +20,7 @@ pub use file::{FileJournal, JournalSettings};
 pub use memory::MemoryJournal;
 
 /// Remedy when votes and entries are lost that the other controllers rely on.
-pub(super) const REMEDY: &str = "restore the data directory from a back-up, or replace this controller by a new one with another id; if it is the only one, as in `plimsoll standalone`, follow \"The controllers are lost\" in docs/recovery.md, which keeps the records";
+pub(super) const REMEDY: &str = "restore the data directory from a back-up, or replace this controller by a new one with another id; if it is the only one, as in `plimsoll standalone`, follow \"The controllers are lost\" in docs/tasks/recovery.md, which keeps the records";
 
 /// Errors of the journal, by the reaction that they need.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

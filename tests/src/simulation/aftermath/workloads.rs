@@ -13,7 +13,7 @@ pub(super) const CAPPED: &str = "capped";
 pub(super) const KEYED: &str = "keyed";
 pub(super) const RUNAWAY: &str = "runaway";
 pub(super) const LIMIT_BYTES: u64 = MIB;
-/// The limit, and the most by which a replica may exceed it (`docs/disk-full.md`).
+/// The limit, and the most by which a replica may exceed it (`docs/reference/disk-full.md`).
 pub(super) const CAPPED_BYTES: u64 = LIMIT_BYTES + (256 << 10);
 pub(super) const RECORD_BYTES: u64 = 30 << 10;
 /// Records that a producer has in flight.

@@ -1,4 +1,4 @@
-//! `docs/metrics.md` has every metric, and a running cluster has every metric that alerts and the dashboard use.
+//! `docs/reference/metrics.md` has every metric, and a running cluster has every metric that alerts and the dashboard use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -107,7 +107,7 @@ async fn the_page_of_metrics_is_exact() {
     ];
     cluster.stop().await;
     let tables = sources.map(|(name, families)| (name, table(&families)));
-    crate::pages::assert_tables("metrics.md", "metrics", &tables);
+    crate::pages::assert_tables("reference/metrics.md", "metrics", &tables);
 }
 
 /// Names of metrics in a text, without the endings that a histogram adds.
@@ -129,8 +129,8 @@ async fn alerts_and_the_dashboard_use_only_what_a_running_cluster_has() {
         *types.entry(line.split(' ').next().unwrap_or_default()).or_default() += 1;
     }
     assert!(types.values().all(|times| *times == 1), "a family is there twice: {types:?}");
-    let health =
-        std::fs::read_to_string(repository().join("docs/health.md")).expect("docs/health.md is there");
+    let health = std::fs::read_to_string(repository().join("docs/reference/health.md"))
+        .expect("docs/reference/health.md is there");
     for file in ["prometheus/rules.yaml", "prometheus/rules_test.yaml", "grafana/plimsoll.json"] {
         let text =
             std::fs::read_to_string(repository().join("deploy").join(file)).expect("the file is there");

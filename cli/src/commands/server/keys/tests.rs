@@ -1,4 +1,4 @@
-//! The tables of keys match the settings and `docs/configuration.md`.
+//! The tables of keys match the settings and `docs/reference/configuration.md`.
 
 use std::collections::BTreeSet;
 
@@ -72,7 +72,7 @@ fn the_configuration_page_is_exact() {
         ("controller", table::<ControllerFile>(shown)),
         ("standalone", table::<StandaloneFile>(shown)),
     ];
-    crate::pages::assert_tables("configuration.md", "keys", &tables);
+    crate::pages::assert_tables("reference/configuration.md", "keys", &tables);
 }
 
 #[derive(clap::Parser)]
