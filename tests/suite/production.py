@@ -59,7 +59,8 @@ class Machine:
 
 
 def follow(folder: Path) -> None:
-    install, controller, node, start, check = blocks("tasks/operations.md", "Deploy a cluster")
+    [check] = blocks("tasks/deploy.md", "Check")
+    install, controller, node, start = blocks("tasks/deploy.md", "Steps")
     make, hand_over, tls, profile = blocks("tasks/security.md", "A safe cluster")
     authority, for_server, for_client = make.splitlines()
     shell("ip link add switch up type bridge")
