@@ -1,4 +1,4 @@
-"""The recipe of docs/tasks/moving.md for moving from Apache Kafka, with the settings that the page shows."""
+"""The recipe of docs/tasks/mirrormaker.md for moving from Apache Kafka, with the settings that the page shows."""
 
 import json
 import re
@@ -17,7 +17,7 @@ from .observer import Observer
 from .program import running, write_properties
 from .trial import Place
 
-PAGE = Path(__file__).parents[3] / "docs/tasks/moving.md"
+PAGES = [Path(__file__).parents[3] / "docs/tasks" / name for name in ("mirrormaker.md", "roll-back.md")]
 ORDERS, PRICES = "orders", "prices"
 TOPICS = {ORDERS: {"retention.ms": "86400000"}, PRICES: {"cleanup.policy": "compact"}}
 PARTITIONS = 2
@@ -28,7 +28,7 @@ BEHIND = 150
 
 
 def recipe(kafka: str, plimsoll: str, way: str = "kafka->plimsoll") -> dict[str, str]:
-    blocks = re.findall(r"```properties\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    blocks = re.findall(r"```properties\n(.*?)```", "".join(page.read_text() for page in PAGES), re.DOTALL)
     [block] = (block for block in blocks if f"{way}.enabled" in block)
     lines = [line.split("=", 1) for line in block.splitlines() if line and not line.startswith("#")]
     settings = {key.strip(): value.strip() for key, value in lines}

@@ -1,4 +1,4 @@
-"""The two ways back of docs/tasks/moving.md."""
+"""The two ways back of docs/tasks/roll-back.md and docs/tasks/standby.md."""
 
 import dataclasses
 import functools
