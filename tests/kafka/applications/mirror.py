@@ -1,4 +1,4 @@
-"""The recipe of docs/tasks/mirrormaker.md for moving from Apache Kafka, with the settings that the page shows."""
+"""The recipe of docs/tasks/mirrormaker.md for moving from Kafka, with the settings that the page shows."""
 
 import json
 import re
