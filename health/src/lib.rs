@@ -1,4 +1,4 @@
-//! The one judgement of a cluster's health (`docs/rfcs/0067-one-judgement.md`). The command line, the console, the alerts of
+//! The one judgement of a cluster's health (`docs/design/health.md`). The command line, the console, the alerts of
 //! the controllers and the rules for Prometheus all show its result.
 //!
 //! This crate is pure. It asks no server, sends nothing and reads no clock.

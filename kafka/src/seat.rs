@@ -1,4 +1,4 @@
-//! Lets a connection with small requests run on the thread of its volume (`docs/rfcs/0022-task-migration.md`).
+//! Lets a connection with small requests run on the thread of its volume (`docs/design/runtime.md#sessions-on-the-thread-of-their-volume`).
 
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, ResponseKind};

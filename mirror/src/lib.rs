@@ -1,4 +1,4 @@
-//! Copies topics and groups from Apache Kafka or another Plimsoll, with the same offsets (`docs/rfcs/0061-mirror.md`).
+//! Copies topics and groups from Apache Kafka or another Plimsoll, with the same offsets (`docs/design/mirror.md`).
 //!
 //! This crate keeps no files, never writes to the source, and does not trust its answers. Start at [`Mirror`].
 //!

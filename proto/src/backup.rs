@@ -1,4 +1,4 @@
-//! The back-up of a running cluster in its object store (`docs/rfcs/0058-recovery.md`). Pure.
+//! The back-up of a running cluster in its object store (`docs/design/recovery.md`). Pure.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

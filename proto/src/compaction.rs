@@ -1,4 +1,4 @@
-//! The cleanup policy of a topic, and its four settings for cleaning (`docs/reference/topics.md`).
+//! The cleanup policy of a topic, and its four settings for cleaning (`docs/tasks/compact-a-topic.md`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The number of copies that topics get and have (`docs/rfcs/0029-copies.md`).
+//! The number of copies that topics get and have (`docs/design/placement.md#new-replicas`).
 
 use crate::numbers::saturate;
 use crate::v1::{SpuDuty, SpuInfo, TopicInfo};

@@ -1,4 +1,4 @@
-//! Feature levels: which formats and rules the servers of a cluster may use (`docs/rfcs/0023-feature-levels.md`).
+//! Feature levels: which formats and rules the servers of a cluster may use (`docs/design/feature-levels.md`).
 //!
 //! A server uses a [`Feature`] only when the cluster has committed its level. Until then it writes and sends nothing that a
 //! server of the lower level would misread.

@@ -1,4 +1,4 @@
-//! Rules for mirrored topics that servers and tools share (`docs/rfcs/0061-mirror.md`).
+//! Rules for mirrored topics that servers and tools share (`docs/design/mirror.md`).
 
 use crate::ids::TopicId;
 use crate::image::MetadataImage;

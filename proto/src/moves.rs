@@ -1,4 +1,4 @@
-//! The replicas that a move adds (`docs/rfcs/0052-moves-within-a-node.md`).
+//! The replicas that a move adds (`docs/design/placement.md#moves-within-a-node`).
 
 use crate::ids::{SpuId, VolumeId};
 use crate::v1::{Arrival, PartitionInfo, ReplicaAssignment};

@@ -1,4 +1,4 @@
-//! The requests that a protected topic refuses (`docs/rfcs/0068-keeping-records.md`). Pure.
+//! The requests that a protected topic refuses (`docs/design/retention.md#a-limit-that-keeps-unread-records`). Pure.
 //!
 //! Servers enforce these rules. Dry runs use them, too.
 

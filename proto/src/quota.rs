@@ -1,4 +1,4 @@
-//! Quotas: limits for the bytes per second of users and client ids (`docs/rfcs/0033-quotas.md`).
+//! Quotas: limits for the bytes per second of users and client ids (`docs/design/memory.md#quotas`).
 //!
 //! This module holds the limits and finds the one that applies. Storage nodes count the bytes.
 

@@ -1,4 +1,4 @@
-//! Topics whose old records move to an object store (`docs/rfcs/0041-object-store.md`).
+//! Topics whose old records move to an object store (`docs/design/object-store.md`).
 
 use crate::ids::{ClusterId, Offset, PartitionId};
 use crate::image::MetadataImage;

@@ -1,4 +1,4 @@
-//! Divides the size limit of a topic among its partitions (`docs/rfcs/0025-topic-size-limit.md`). Pure.
+//! Divides the size limit of a topic among its partitions (`docs/design/retention.md#one-limit-for-a-whole-topic`). Pure.
 //!
 //! All partitions get the same *share*. A smaller partition keeps all its records, and a larger one keeps the share.
 //!

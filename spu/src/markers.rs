@@ -1,4 +1,4 @@
-//! Ends transactions in the partitions that this node leads (`docs/rfcs/0040-markers-and-space.md`).
+//! Ends transactions in the partitions that this node leads (`docs/design/transactions.md#markers`).
 //!
 //! A committed marker proves that this node still led. If a full disk leaves no room for a marker that would end nothing,
 //! the in-sync replicas give that proof instead. Otherwise a former leader could answer for a transaction that its successor

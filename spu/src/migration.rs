@@ -1,4 +1,4 @@
-//! Decides when a connection runs on the thread of its volume (`docs/rfcs/0022-task-migration.md`).
+//! Decides when a connection runs on the thread of its volume (`docs/design/runtime.md#sessions-on-the-thread-of-their-volume`).
 
 use bytes::Bytes;
 use plimsoll_host::TaskGroup;

@@ -316,7 +316,7 @@ mod long_seeds {
         pinned(1);
     }
 
-    /// Each plan is a dead end for servers that lack one of the ways out in `docs/rfcs/0049-holds.md`.
+    /// Each plan is a dead end for servers that lack one of the ways out in `docs/design/holds.md`.
     #[test]
     fn the_aftermath_of_each_hold_ends_in_progress() {
         for (seed, hold) in

@@ -1,4 +1,4 @@
-//! The objects from which a lost cluster comes back, besides its records (`docs/rfcs/0058-recovery.md`).
+//! The objects from which a lost cluster comes back, besides its records (`docs/design/recovery.md`).
 
 use std::sync::Arc;
 

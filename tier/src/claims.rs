@@ -1,4 +1,4 @@
-//! Of two clusters with the same id, only one changes objects (`docs/rfcs/0046-store-claims.md`).
+//! Of two clusters with the same id, only one changes objects (`docs/design/object-store.md#claims`).
 //!
 //! ```text
 //!   original   claim 7 --back-up--> claim 8 --> claim 9      commits each claim, then writes it into the store

@@ -1,4 +1,4 @@
-//! Records in an object store: uploading them, reading them, and deleting their objects (`docs/rfcs/0041-object-store.md`).
+//! Records in an object store: uploading them, reading them, and deleting their objects (`docs/design/object-store.md`).
 //!
 //! This crate knows no local disk and no controller. A storage node gives it both through [`Led`].
 //!

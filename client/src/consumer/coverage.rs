@@ -1,4 +1,4 @@
-//! Decides how far a read must go so that cleaning takes no key from it (`docs/rfcs/0048-whole-reads.md`). Pure.
+//! Decides how far a read must go so that cleaning takes no key from it (`docs/design/compaction.md#a-read-to-the-end`). Pure.
 //!
 //! ```text
 //!   at the start:     a=1  b=1  c=1 | end

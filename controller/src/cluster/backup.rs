@@ -1,4 +1,4 @@
-//! Spilling, the back-up in the object store, and the recovery from it (`docs/rfcs/0058-recovery.md`).
+//! Spilling, the back-up in the object store, and the recovery from it (`docs/design/recovery.md`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The room that the state reserves in a journal (`docs/rfcs/0047-room-in-the-journal.md`).
+//! The room that the state reserves in a journal (`docs/design/controllers.md#space-in-the-journal`).
 //!
 //! The patterns in this file name every kind of entry and every field of the state. So a new one does not compile until it is
 //! counted here.

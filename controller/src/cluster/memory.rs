@@ -1,5 +1,5 @@
 //! Nodes that refuse records for lack of memory. One entry of constant size moves all their leaderships
-//! (`docs/rfcs/0066-drained-disks-and-short-memory.md`).
+//! (`docs/design/placement.md#drained-disks`).
 
 use std::sync::Arc;
 

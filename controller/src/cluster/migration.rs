@@ -1,4 +1,4 @@
-//! The entries and states of feature levels that this release does not run at (`docs/rfcs/0023-feature-levels.md`).
+//! The entries and states of feature levels that this release does not run at (`docs/design/feature-levels.md`).
 //!
 //! A journal may hold such entries after its snapshot. Each must have exactly the effect that it had when it was written:
 //! storage nodes have acted on that, and other controllers start from a later snapshot.

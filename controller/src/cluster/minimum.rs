@@ -1,4 +1,4 @@
-//! The minimum of in-sync replicas follows the number of replicas, unless a user chose it (`docs/rfcs/0054-defaults.md`).
+//! The minimum of in-sync replicas follows the number of replicas, unless a user chose it (`docs/design/topic-settings.md#defaults`).
 
 use std::sync::Arc;
 

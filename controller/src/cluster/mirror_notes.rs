@@ -1,4 +1,4 @@
-//! The facts that a mirror must know after its restart (`docs/rfcs/0061-mirror.md`). Pure.
+//! The facts that a mirror must know after its restart (`docs/design/mirror.md`). Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The progress of mirrored topics, their alert, and their promotion (`docs/rfcs/0061-mirror.md`).
+//! The progress of mirrored topics, their alert, and their promotion (`docs/design/mirror.md`).
 //!
 //! Progress is no part of the metadata, so a report wakes no node and no client.
 

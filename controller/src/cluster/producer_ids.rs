@@ -1,4 +1,4 @@
-//! Producer ids that differ from those of every other cluster (`docs/rfcs/0065-producer-ids.md`).
+//! Producer ids that differ from those of every other cluster (`docs/design/transactions.md#producer-ids`).
 //!
 //! ```text
 //!   | 0 | number, 42 bits: at least the cluster time in ms | tag, 21 bits: from the id of the cluster |

@@ -10,7 +10,7 @@
 //! its new replica.
 //!
 //! A node that stays may get another volume. It then fills a future replica there, which takes over with the entry that
-//! would add it to the in-sync set (`docs/rfcs/0052-moves-within-a-node.md`).
+//! would add it to the in-sync set (`docs/design/placement.md#moves-within-a-node`).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The object store of the cluster, and the records that partitions have there (`docs/rfcs/0041-object-store.md`).
+//! The object store of the cluster, and the records that partitions have there (`docs/design/object-store.md`).
 
 use std::sync::Arc;
 

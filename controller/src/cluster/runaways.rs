@@ -1,4 +1,4 @@
-//! Topics that fill a volume and are refused there (`docs/rfcs/0050-runaway-topics.md`).
+//! Topics that fill a volume and are refused there (`docs/design/disk-levels.md#the-last-room`).
 //!
 //! The nodes decide that by themselves. The state only has a note for the alert, at the node that reported the topic first.
 

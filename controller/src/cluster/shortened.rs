@@ -1,4 +1,4 @@
-//! Logs that may have come back shorter. Coordinators lower the offsets of groups by these notes (`docs/rfcs/0058-recovery.md`).
+//! Logs that may have come back shorter. Coordinators lower the offsets of groups by these notes (`docs/design/recovery.md`).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! The drain of one volume. The entry only marks it; the planner moves its replicas
-//! (`docs/rfcs/0066-drained-disks-and-short-memory.md`).
+//! (`docs/design/placement.md#drained-disks`).
 
 use std::sync::Arc;
 

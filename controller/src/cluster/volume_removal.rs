@@ -1,4 +1,4 @@
-//! Removal of volumes that their nodes no longer have (`docs/rfcs/0066-drained-disks-and-short-memory.md`).
+//! Removal of volumes that their nodes no longer have (`docs/design/placement.md#drained-disks`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Keeps the Kafka settings of a topic true (`docs/rfcs/0031-topic-settings.md`). Pure.
+//! Keeps the Kafka settings of a topic true (`docs/design/topic-settings.md`). Pure.
 //!
 //! Storage nodes check these settings and translate them. The controllers only store them, and remove those that another client
 //! overrides.

@@ -1,4 +1,4 @@
-//! Decides when a node counts as lacking memory, and when that ends (`docs/rfcs/0066-drained-disks-and-short-memory.md`).
+//! Decides when a node counts as lacking memory, and when that ends (`docs/design/placement.md#drained-disks`).
 //!
 //! Pure. Times are measured between heartbeats, so silence decides nothing.
 

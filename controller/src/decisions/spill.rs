@@ -1,4 +1,4 @@
-//! Turns remote storage on for the topics that fill a disk (`docs/rfcs/0057-spilling.md`). Pure.
+//! Turns remote storage on for the topics that fill a disk (`docs/design/object-store.md#spilling`). Pure.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Sizes of the partitions of topics with a size limit, and the shares that follow from them
-//! (`docs/rfcs/0025-topic-size-limit.md`). Pure, and never part of the cluster state.
+//! (`docs/design/retention.md#one-limit-for-a-whole-topic`). Pure, and never part of the cluster state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

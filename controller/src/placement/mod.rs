@@ -1,4 +1,4 @@
-//! Decides where replicas are: those of new partitions, and those that move (`docs/rfcs/0051-one-planner.md`).
+//! Decides where replicas are: those of new partitions, and those that move (`docs/design/placement.md`).
 //!
 //! Pure. All decisions use one [`Layout`], which counts bytes.
 //!

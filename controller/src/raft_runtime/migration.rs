@@ -1,4 +1,4 @@
-//! Raises a cluster whose level is below those of this release (`docs/rfcs/0023-feature-levels.md`).
+//! Raises a cluster whose level is below those of this release (`docs/design/feature-levels.md`).
 //!
 //! The first leader does that by an ordinary entry, once it has applied all earlier ones. Until a controller has applied that
 //! entry, it shows an empty state, and stops if it meets a server of an older version.

@@ -1,4 +1,4 @@
-//! A controller whose directory `plimsoll cluster restore` has given to a new cluster (`docs/rfcs/0036-restores.md`).
+//! A controller whose directory `plimsoll cluster restore` has given to a new cluster (`docs/design/directories.md#restores`).
 //!
 //! The command changes only the identity file, because the journals of a back-up may end at different entries. The first
 //! leader changes the state by an entry. Until a controller has applied that entry, it shows an empty state and calls only

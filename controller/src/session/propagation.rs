@@ -1,4 +1,4 @@
-//! Waits until the other servers know a change (`docs/rfcs/0063-known-when-answered.md`).
+//! Waits until the other servers know a change (`docs/design/controllers.md#a-change-is-known-when-it-is-answered`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The memory of a storage node in fixed parts (`docs/rfcs/0020-little-memory.md`). Callers take bytes before they use them.
+//! The memory of a storage node in fixed parts (`docs/design/memory.md`). Callers take bytes before they use them.
 //!
 //! ```text
 //!   one part:  | small amounts |      any amounts      | one largest batch |

@@ -1,5 +1,5 @@
 //! Identity providers (OpenID Connect): requests to them, their keys, and the check of their tokens
-//! (`docs/rfcs/0059-logins.md`).
+//! (`docs/design/security.md#logins`).
 
 mod claims;
 mod error;

@@ -1,5 +1,5 @@
 //! `__consumer_offsets`: the committed offsets of all groups as a topic in Kafka's format, which lag monitors read
-//! (`docs/rfcs/0055-offsets-as-a-topic.md`). The coordinators make it from their memory when a client asks.
+//! (`docs/design/groups.md#offsets-as-a-topic`). The coordinators make it from their memory when a client asks.
 
 mod feed;
 mod format;

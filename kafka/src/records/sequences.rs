@@ -1,4 +1,4 @@
-//! Decides if a batch may be the first one that a log sees of its producer (`docs/rfcs/0032-unknown-producers.md`).
+//! Decides if a batch may be the first one that a log sees of its producer (`docs/design/transactions.md#producers-that-a-log-does-not-know`).
 //!
 //! Kafka's clients expect a log to accept any sequence from a producer that it does not know. But a batch must not overtake
 //! the one before it:

@@ -261,10 +261,10 @@ fn page() -> String {
 
 #[test]
 fn the_manual_has_the_table_of_permissions() {
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tasks/security.md");
-    let manual = std::fs::read_to_string(manual).expect("docs/tasks/security.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/security.md");
+    let manual = std::fs::read_to_string(manual).expect("docs/reference/security.md");
     let table = page();
-    assert!(manual.contains(&table), "docs/tasks/security.md must have this table:\n\n{table}\n");
+    assert!(manual.contains(&table), "docs/reference/security.md must have this table:\n\n{table}\n");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The marker that ends a transaction in a partition (`docs/rfcs/0040-markers-and-space.md`).
+//! The marker that ends a transaction in a partition (`docs/design/transactions.md#markers`).
 //!
 //! A marker is a control batch as in Apache Kafka, with one record and one offset:
 //!

@@ -1,4 +1,4 @@
-//! Batches of another cluster, on their way into a mirrored topic (`docs/rfcs/0061-mirror.md`).
+//! Batches of another cluster, on their way into a mirrored topic (`docs/design/mirror.md`).
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! The batches that cleaning writes (`docs/rfcs/0037-cleaning.md`). They keep their offsets and lose records.
+//! The batches that cleaning writes (`docs/design/compaction.md`). They keep their offsets and lose records.
 //!
 //! ```text
 //!   before   [ 0 a | 1 b | 2 a ][ 3 b ][ 4 c ][ 5 b | 6 c ]

@@ -102,7 +102,7 @@ impl TopicRules {
     }
 }
 
-/// Tells a log what to do with a batch whose producer it does not know (`docs/rfcs/0032-unknown-producers.md`).
+/// Tells a log what to do with a batch whose producer it does not know (`docs/design/transactions.md#producers-that-a-log-does-not-know`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IfUnknown {
     /// Accept only sequence 0. So no batch overtakes an earlier one.

@@ -1,4 +1,4 @@
-//! Share groups, as servers and tools know them (`docs/rfcs/0062-queues.md`).
+//! Share groups, as servers and tools know them (`docs/design/groups.md#queues`).
 //!
 //! [`QueueState`] is the state of a group in one partition. Only the module `state` knows its stored bytes; all others reach it
 //! through [`OffsetMetadata`].

@@ -1,4 +1,4 @@
-//! The defaults of a cluster for new topics (`docs/rfcs/0054-defaults.md`). Pure.
+//! The defaults of a cluster for new topics (`docs/design/topic-settings.md#defaults`). Pure.
 
 use super::field::Access;
 use super::table::{CLEANUP_POLICY, IS_PROTECTED, MIN_IN_SYNC, NEEDS_KEYS, ON_PRESSURE, TIMESTAMP_AFTER_MAX};

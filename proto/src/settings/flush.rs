@@ -1,4 +1,4 @@
-//! Tells the flush policy `auto` from `os` (`docs/rfcs/0070-two-copies-or-one-synced.md`). Pure.
+//! Tells the flush policy `auto` from `os` (`docs/design/replication.md#two-copies-or-one-that-is-synced`). Pure.
 //!
 //! A stored configuration has [`FlushPolicy::Os`] for both, as version 0.3 wrote it. The policy is `os` only if a user chose that,
 //! for the topic or for the cluster. Everywhere else [`FlushPolicy::Unspecified`] stands for `auto`.

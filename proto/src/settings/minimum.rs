@@ -1,4 +1,4 @@
-//! The minimum of in-sync replicas (`docs/rfcs/0054-defaults.md`). Pure.
+//! The minimum of in-sync replicas (`docs/design/topic-settings.md#defaults`). Pure.
 
 use super::table::MIN_IN_SYNC;
 use crate::topic::{KafkaSettings, default_min_in_sync};

@@ -1,4 +1,4 @@
-//! The groups for which a topic keeps its unread records (`docs/rfcs/0068-keeping-records.md`). Pure.
+//! The groups for which a topic keeps its unread records (`docs/design/retention.md#a-limit-that-keeps-unread-records`). Pure.
 //!
 //! A row of the [table](super::table) holds a number. So this list is among the Kafka settings of the topic.
 

@@ -54,7 +54,7 @@ settings! {
         .kafka("retention.ms", "-1", Values::Long(-1))
         .kafka_default("log.retention.ms")
         .label("Age of records")
-        .page("disk-full.md#limits-of-size-and-age");
+        .page("retention.md#limits-of-size-and-age");
 
     RETENTION_BYTES = retention_bytes, retention_bytes(Option<u64>), Kind::Size(Zero::NoLimit),
         "Size that each partition keeps",
@@ -69,7 +69,7 @@ settings! {
         .kafka("plimsoll.retention.topic.bytes", "-1", Values::Long(i64::MIN))
         .kafka_default("plimsoll.retention.topic.bytes")
         .label("Size of the whole topic")
-        .page("disk-full.md#one-limit-for-a-whole-topic");
+        .page("retention.md#one-limit-for-a-whole-topic");
 
     SEGMENT_BYTES = segment_bytes, segment_bytes(u64), Kind::Size(Zero::NodeChooses),
         "Size of a segment, from the next one on. A segment also takes at most 1/32 of its volume, and less under a size limit",
@@ -95,7 +95,7 @@ settings! {
         .flag("on-pressure")
         .default(OnPressure::Refuse as u64)
         .label("When a disk fills")
-        .page("disk-full.md#what-pressure-may-delete");
+        .page("retention.md#what-pressure-may-delete");
 
     MIN_RETENTION = min_retention_ms, min_retention(Duration), Kind::Time(Zero::Off),
         "Age below which a filling disk never deletes records, with `--on-pressure trim`",
@@ -148,7 +148,7 @@ settings! {
         "Records that the topic removes",
         .flag("cleanup-policy")
         .kafka("cleanup.policy", "delete", Values::SomeOf(&["compact", "delete"]))
-        .page("#compaction");
+        .page("../tasks/compact-a-topic.md");
 
     DELETE_RETENTION = delete_retention_ms, delete_retention(Duration), Kind::Time(Zero::Plain),
         "Time for which a tombstone stays after it was first cleaned. A reader that lags by more may miss a deletion",
@@ -215,20 +215,20 @@ settings! {
         .kafka("plimsoll.retention.keep.unread", "false", Values::Boolean)
         .kafka_default("plimsoll.retention.keep.unread")
         .label("At the size limit")
-        .page("disk-full.md#a-limit-that-keeps-unread-records");
+        .page("retention.md#a-limit-that-keeps-unread-records");
 
     COMPRESSION = compression, compression(TopicCompression), Kind::Choice(COMPRESSIONS),
         "Compression with which leaders store new records",
         .flag("compression")
         .kafka("compression.type", "producer", Values::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]))
         .kafka_default("compression.type")
-        .page("#compression");
+        .page("../tasks/compress-a-topic.md");
 
     IS_PROTECTED = is_protected, is_protected(bool), Kind::Choice(PROTECTION),
         "Whether the topic refuses to be deleted, to be trimmed by a command, and to get lower limits",
         .flag("protection")
         .kafka("plimsoll.protected", "false", Values::Boolean)
-        .page("#protect-a-topic");
+        .page("../tasks/protect-a-topic.md");
 }
 
 /// The settings for cleaning a compacted topic.

@@ -1,4 +1,4 @@
-//! Tells people how long a volume lasts, and the planner how its topics will grow (`docs/reference/disk-full.md#the-forecast`). Pure. No
+//! Tells people how long a volume lasts, and the planner how its topics will grow (`docs/concepts/full-disks.md#the-forecast`). Pure. No
 //! decision of the node depends on it.
 //!
 //! ```text

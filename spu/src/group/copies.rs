@@ -1,4 +1,4 @@
-//! Commits that a mirror has read at its source (`docs/rfcs/0061-mirror.md`).
+//! Commits that a mirror has read at its source (`docs/design/mirror.md`).
 //!
 //! Their owner epoch is a version of the metadata, below all epochs of members. So the store lets a copy replace only an older copy.
 //! A group may have members here meanwhile, because its topics move one by one.

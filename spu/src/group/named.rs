@@ -1,4 +1,4 @@
-//! The groups that a topic names (`docs/rfcs/0068-keeping-records.md`).
+//! The groups that a topic names (`docs/design/retention.md#a-limit-that-keeps-unread-records`).
 //!
 //! Where such a group has no commit, it counts as committed at the start of the log. Nothing is stored for that. So it also
 //! holds for added partitions, and the name can still become that of a share group.

@@ -1,4 +1,4 @@
-//! A share group at its coordinator: its members, and the stored state of its partitions (`docs/rfcs/0062-queues.md`).
+//! A share group at its coordinator: its members, and the stored state of its partitions (`docs/design/groups.md#queues`).
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset, TopicId};
 use plimsoll_proto::queue::{OffsetMetadata as _, QueueState, first_partitions_key};

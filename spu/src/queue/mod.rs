@@ -1,4 +1,4 @@
-//! Share groups at the leaders of their partitions: locks, acknowledgements and dead letters (`docs/rfcs/0062-queues.md`).
+//! Share groups at the leaders of their partitions: locks, acknowledgements and dead letters (`docs/design/groups.md#queues`).
 //!
 //! ```text
 //!   service, Kafka's listener --> ShareRequest: one request of a worker --> Queue --> Window (pure)

@@ -1,4 +1,4 @@
-//! Keeps a deleted key deleted on every replica (`docs/rfcs/0038-tombstones-and-replicas.md`).
+//! Keeps a deleted key deleted on every replica (`docs/design/compaction.md#tombstones-wait-for-every-replica`).
 //!
 //! ```text
 //!   leader     [ . . . . . . . . . . . . k=2 . . )     has dropped the tombstone of j

@@ -1,4 +1,4 @@
-//! Decides when a topic that keeps unread records refuses its producers (`docs/rfcs/0068-keeping-records.md`).
+//! Decides when a topic that keeps unread records refuses its producers (`docs/design/retention.md#a-limit-that-keeps-unread-records`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

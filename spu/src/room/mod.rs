@@ -5,8 +5,8 @@
 //!                                        +--> forecast       tells people and the planner what will come
 //! ```
 //!
-//! See `docs/rfcs/0050-runaway-topics.md`. `Uncommitted` bounds the records that nothing may delete yet
-//! (`docs/rfcs/0049-holds.md`), and `KeptTopic` those that wait for a group.
+//! See `docs/design/disk-levels.md#the-last-room`. `Uncommitted` bounds the records that nothing may delete yet
+//! (`docs/design/holds.md`), and `KeptTopic` those that wait for a group.
 
 mod clients;
 mod growth;

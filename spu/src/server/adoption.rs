@@ -1,4 +1,4 @@
-//! Gives the data directories of a cluster that has lost its controllers to the new ones (`docs/rfcs/0058-recovery.md`).
+//! Gives the data directories of a cluster that has lost its controllers to the new ones (`docs/design/recovery.md`).
 //!
 //! The directories get the id of the new cluster, so the node refuses the old controllers from then on.
 

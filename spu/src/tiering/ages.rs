@@ -1,4 +1,4 @@
-//! The times up to which the store has the partitions that a node leads (`docs/rfcs/0058-recovery.md`).
+//! The times up to which the store has the partitions that a node leads (`docs/design/recovery.md`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,4 +1,4 @@
-//! Brings one led partition into the back-up, three times an interval (`docs/rfcs/0058-recovery.md`).
+//! Brings one led partition into the back-up, three times an interval (`docs/design/recovery.md`).
 //!
 //! All logs of a cluster begin their rounds at the same cluster times, and the offset stores a little earlier. So the offsets of
 //! each round are no newer than its records.

@@ -1,4 +1,4 @@
-//! The coordinator of transactions (`docs/rfcs/0039-transactions.md`).
+//! The coordinator of transactions (`docs/design/transactions.md#the-coordinator`).
 //!
 //! ```text
 //!   entry (the stored state of an id)  <-  rules (pure: one request)  <-  coordinator (pure: the ids of one led partition)

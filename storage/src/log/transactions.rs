@@ -1,4 +1,4 @@
-//! The transactions of one log: which are open, and which were aborted (`docs/rfcs/0040-markers-and-space.md`).
+//! The transactions of one log: which are open, and which were aborted (`docs/design/transactions.md#markers`).
 //!
 //! ```text
 //!   a1  b1  a2  B  c1  A  c2  d1                 a1: a batch of producer a;  A: its marker

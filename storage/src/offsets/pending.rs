@@ -1,4 +1,4 @@
-//! Offsets of transactions that have not ended yet (`docs/rfcs/0039-transactions.md`).
+//! Offsets of transactions that have not ended yet (`docs/design/transactions.md#the-coordinator`).
 
 use std::collections::BTreeMap;
 

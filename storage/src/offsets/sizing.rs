@@ -1,5 +1,5 @@
 //! The size on which the copies of a store agree, and how the leader raises it
-//! (`docs/rfcs/0026-offsets-that-grow.md`).
+//! (`docs/design/groups.md#the-offset-store`).
 //!
 //! ```text
 //!   the keys need more -> the leader wants a size -> every copy extends its file -> a snapshot names the size

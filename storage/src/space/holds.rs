@@ -1,4 +1,4 @@
-//! The one account of what holds space (`docs/rfcs/0049-holds.md`). Pure.
+//! The one account of what holds space (`docs/design/holds.md`). Pure.
 //!
 //! For each replica it tells how many bytes could go, and what holds the rest. The [plan of a reclaim](super::reclaim) asks
 //! the same rules, so it never deletes a byte that counts as held. [`SpaceHold::release`] names the way out of each hold.

@@ -1,4 +1,4 @@
-//! The logs that upkeep looks at, so that an idle log costs next to nothing (`docs/rfcs/0043-idle-partitions.md`).
+//! The logs that upkeep looks at, so that an idle log costs next to nothing (`docs/design/runtime.md#idle-partitions`).
 //!
 //! ```text
 //!   logs     a b c d e f g h i j k l m n o p q r s t

@@ -30,7 +30,7 @@ use super::witness;
 pub(super) const TOPIC: &str = "kept";
 const PARTITIONS: u32 = 2;
 const PARTITION_BYTES: u64 = 64 << 10;
-/// A replica may exceed a small limit by this much (`docs/reference/disk-full.md`).
+/// A replica may exceed a small limit by this much (`docs/reference/retention.md`).
 const OVERSHOOT_BYTES: u64 = 256 << 10;
 /// Random hexadecimal digits. Compression halves them.
 const VALUE_BYTES: u64 = 16_000;

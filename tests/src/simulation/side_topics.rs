@@ -22,7 +22,7 @@ pub(super) const LIMITED: &str = "limited";
 pub(super) const TOPICS: [(&str, Feature, u64); 2] =
     [(PLAIN, Feature::AcksLeader, 0), (LIMITED, Feature::Limited, 3 * SEGMENT_BYTES)];
 const SEGMENT_BYTES: u64 = 64 << 10;
-/// A replica may exceed a small limit by this much (`docs/reference/disk-full.md`).
+/// A replica may exceed a small limit by this much (`docs/reference/retention.md`).
 const OVERSHOOT_BYTES: u64 = 256 << 10;
 const VALUE_BYTES: usize = 4000;
 /// Most bytes that a record takes in a log, with a batch of its own.
@@ -129,7 +129,7 @@ impl<'a> SideTopic<'a> {
 }
 
 /// The first offset that a size limit must keep. Records that a former leader had, and that were lost, took room, too.
-/// A disk that is short of room deletes the whole batch that lies partly beyond the limit (`docs/reference/disk-full.md`).
+/// A disk that is short of room deletes the whole batch that lies partly beyond the limit (`docs/reference/retention.md`).
 fn first_within(history: &History, limit_bytes: u64) -> Offset {
     let place = |event: &Event| match event {
         Event::Answered { answer: Answer::Acked { offset, .. }, .. } => Some(*offset),

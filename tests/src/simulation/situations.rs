@@ -226,7 +226,7 @@ fn power_loss_follows_a_trim_on_a_full_disk(run: &Timeline<'_>) -> bool {
 }
 
 /// The other members then left the in-sync set. The leader came back without its page cache, and led nevertheless
-/// (docs/rfcs/0004-eligible-leaders.md).
+/// (docs/design/replication.md#elections).
 fn power_loss_of_the_leader_goes_unnoticed(run: &Timeline<'_>) -> bool {
     let unnoticed = |node, loss: &Episode| {
         let leaves = |other| {

@@ -1,4 +1,4 @@
-//! Servers that get other names or ports, with the steps from docs/tasks/operations.md.
+//! Servers that get other names or ports, with the steps from docs/tasks/change-an-address.md.
 
 use plimsoll_tests::{Layout, LocalCluster, eventually};
 

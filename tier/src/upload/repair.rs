@@ -1,4 +1,4 @@
-//! Replaces lost objects, or marks their records as lost (`docs/rfcs/0056-lost-objects.md`).
+//! Replaces lost objects, or marks their records as lost (`docs/design/object-store.md#lost-objects`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! `plimsoll cluster take-turn`: waits until one server may stop (`docs/rfcs/0045-kubernetes.md`).
+//! `plimsoll cluster take-turn`: waits until one server may stop (`docs/design/deployment.md#kubernetes`).
 //!
 //! Two servers that ask at the same moment would both see a whole cluster. So a server first takes a *turn*, which is a short
 //! maintenance window. The controllers number the windows, and the lowest number wins. When the window ends, the status of the cluster

@@ -153,7 +153,7 @@ fn the_largest_counters_are_covered() {
 #[test]
 fn the_rfc_tells_the_room_of_every_kind_of_entry() {
     let proto = include_str!("../../../../proto/proto/plimsoll/v1/entry.proto");
-    let rfc = include_str!("../../../../docs/rfcs/0047-room-in-the-journal.md");
+    let rfc = include_str!("../../../../docs/design/controllers.md#space-in-the-journal");
     let (changes, _) = proto.split_once("oneof change {").unwrap().1.split_once('}').unwrap();
     let fields = changes.lines().filter(|line| !line.trim().starts_with("//"));
     let kinds: Vec<_> = fields.filter_map(|line| line.split_whitespace().nth(1)).collect();

@@ -1,4 +1,4 @@
-//! Tells in the events who did what (`docs/rfcs/0060-who-did-it.md`).
+//! Tells in the events who did what (`docs/design/security.md#who-did-it`).
 
 use plimsoll_proto::action::{ACTIONS_MAX, Action, signed};
 use plimsoll_proto::v1::backup_entry::Step;

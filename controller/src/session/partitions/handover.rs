@@ -1,5 +1,5 @@
 //! Before the controller proposes an entry that moves leaderships on purpose, the leaders hand over their logs
-//! (`docs/rfcs/0027-handovers.md`).
+//! (`docs/design/replication.md#handovers`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The logs that a former cluster has left on the disks, and the places of their replicas (`docs/rfcs/0058-recovery.md`).
+//! The logs that a former cluster has left on the disks, and the places of their replicas (`docs/design/recovery.md`).
 //!
 //! ```text
 //!   node 1   epoch 3, ends at 900    follows: it sets 800 to 899 aside

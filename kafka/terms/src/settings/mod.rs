@@ -1,4 +1,4 @@
-//! Settings of topics under their Kafka names (`docs/rfcs/0031-topic-settings.md`). Pure.
+//! Settings of topics under their Kafka names (`docs/design/topic-settings.md`). Pure.
 //!
 //! ```text
 //!  TopicInfo --of--> Settings --set, remove--> Settings --change--> AlterTopicRequest

@@ -1,4 +1,4 @@
-//! Followers that lack room, and the ways in which a partition gets out of that (`docs/rfcs/0049-holds.md`).
+//! Followers that lack room, and the ways in which a partition gets out of that (`docs/design/holds.md`).
 
 use std::time::Duration;
 

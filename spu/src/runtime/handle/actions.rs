@@ -1,4 +1,4 @@
-//! The things that clients have done at this node, on their way into the events (`docs/rfcs/0060-who-did-it.md`).
+//! The things that clients have done at this node, on their way into the events (`docs/design/security.md#who-did-it`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard};

@@ -1,4 +1,4 @@
-//! A leader's memory of one replication stream (`docs/rfcs/0043-idle-partitions.md`).
+//! A leader's memory of one replication stream (`docs/design/runtime.md#idle-partitions`).
 //!
 //! ```text
 //!              nothing to send: "kept"

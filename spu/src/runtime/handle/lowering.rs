@@ -1,4 +1,4 @@
-//! Offsets of groups that lie beyond the end of a log which came back shorter (`docs/rfcs/0058-recovery.md`). Pure.
+//! Offsets of groups that lie beyond the end of a log which came back shorter (`docs/design/recovery.md`). Pure.
 
 use std::collections::BTreeMap;
 

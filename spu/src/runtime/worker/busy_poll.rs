@@ -1,4 +1,4 @@
-//! Keeps a thread awake between small batches that come quickly (`docs/rfcs/0022-task-migration.md`).
+//! Keeps a thread awake between small batches that come quickly (`docs/design/runtime.md#sessions-on-the-thread-of-their-volume`).
 //!
 //! A processor that has slept is slow to start. Each batch or sync earns the thread some time awake, and each wait uses
 //! time up. So a light load never keeps the thread awake.

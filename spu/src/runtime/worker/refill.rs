@@ -1,4 +1,4 @@
-//! Appends the records of a back-up's copy to a replica that is about to lead (`docs/rfcs/0058-recovery.md`).
+//! Appends the records of a back-up's copy to a replica that is about to lead (`docs/design/recovery.md`).
 
 use bytes::BytesMut;
 use plimsoll_proto::batch::{Decision, Marker, first_batch, stamp};

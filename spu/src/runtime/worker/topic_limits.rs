@@ -1,4 +1,4 @@
-//! The size limit of a whole topic, as a size limit for each of its logs (`docs/rfcs/0025-topic-size-limit.md`).
+//! The size limit of a whole topic, as a size limit for each of its logs (`docs/design/retention.md#one-limit-for-a-whole-topic`).
 //!
 //! ```text
 //!   sizes of the logs --+--> share by this volume alone ---------------------------+--> the lower one --> logs

@@ -1,4 +1,4 @@
-//! Fills an unused cluster from its object store, and from the disks of the old cluster (`docs/rfcs/0058-recovery.md`).
+//! Fills an unused cluster from its object store, and from the disks of the old cluster (`docs/design/recovery.md`).
 //!
 //! ```text
 //!   order    for a command: looks, fences the old cluster, and commits the begin

@@ -1,4 +1,4 @@
-//! Cleaning: removes each record that a later one with the same key has replaced (`docs/rfcs/0037-cleaning.md`).
+//! Cleaning: removes each record that a later one with the same key has replaced (`docs/design/compaction.md`).
 //!
 //! ```text
 //!   log start        cleaned to                      bound            log end

@@ -1,4 +1,4 @@
-//! Evicts segments whose records are in the object store (`docs/rfcs/0042-eviction.md`).
+//! Evicts segments whose records are in the object store (`docs/design/object-store.md#eviction`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -303,7 +303,7 @@ impl Aftermath<'_> {
     }
 
     /// True if this follower was still copying the limited topic when the runaway topic came, and has stopped both. The rule for floods
-    /// counts such a copy as growth (`docs/rfcs/0050-runaway-topics.md`).
+    /// counts such a copy as growth (`docs/design/disk-levels.md#the-last-room`).
     fn has_met_both_floods(&self, node: u32) -> bool {
         let is_absent = self.plan.obstacle == Obstacle::AbsentFollowers;
         is_absent && self.has_stopped(node, CAPPED) && self.has_stopped(node, RUNAWAY)

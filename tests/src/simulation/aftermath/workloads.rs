@@ -13,13 +13,13 @@ pub(super) const CAPPED: &str = "capped";
 pub(super) const KEYED: &str = "keyed";
 pub(super) const RUNAWAY: &str = "runaway";
 pub(super) const LIMIT_BYTES: u64 = MIB;
-/// The limit, and the most by which a replica may exceed it (`docs/reference/disk-full.md`).
+/// The limit, and the most by which a replica may exceed it (`docs/reference/retention.md`).
 pub(super) const CAPPED_BYTES: u64 = LIMIT_BYTES + (256 << 10);
 pub(super) const RECORD_BYTES: u64 = 30 << 10;
 /// Records that a producer has in flight.
 const WINDOW: usize = 16;
 /// The same for the runaway topic. A follower that refuses it still gets these. They must fit into a quarter of the last room of the
-/// smallest disk, which is about 125 KB (`docs/rfcs/0050-runaway-topics.md`).
+/// smallest disk, which is about 125 KB (`docs/design/disk-levels.md#the-last-room`).
 const RUNAWAY_WINDOW: usize = 2;
 const RUNAWAY_BATCH_BYTES: u32 = 40 << 10;
 /// A producer stops when a record has no acknowledgement after this time.

@@ -58,7 +58,7 @@ const PRODUCERS: [[Habit; 2]; 2] = [
     ],
 ];
 /// Longest time for each step after the faults. In an upgraded cluster, a coordinator without a list of members may first wait
-/// for the default session of 45 s (`docs/rfcs/0030-stored-members.md`).
+/// for the default session of 45 s (`docs/design/groups.md#members-of-kafka-groups`).
 const END_MAX: Duration = Duration::from_secs(45 + 20);
 /// Number of the Kafka client that reads the outputs. Replicas have the numbers of their nodes.
 const OUTPUT_READER: u64 = 0;

@@ -1,4 +1,4 @@
-//! The use of quotas on this node (`docs/rfcs/0033-quotas.md`).
+//! The use of quotas on this node (`docs/design/memory.md#quotas`).
 //!
 //! Sessions of both protocols count their bytes here and slow their clients down. Replication never comes here.
 

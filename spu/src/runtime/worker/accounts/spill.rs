@@ -1,4 +1,4 @@
-//! Finds the topics that fill a volume and should get remote storage (`docs/rfcs/0057-spilling.md`).
+//! Finds the topics that fill a volume and should get remote storage (`docs/design/object-store.md#spilling`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Delays the trims of a volume while a move can make room instead (`docs/rfcs/0028-trims-for-followers.md`).
+//! Delays the trims of a volume while a move can make room instead (`docs/design/retention.md#trims-for-followers`).
 //!
 //! A trim deletes records on all replicas, and a move deletes none. But no producer may pay for the delay.
 

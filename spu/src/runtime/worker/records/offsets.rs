@@ -1,4 +1,4 @@
-//! The offset stores that a volume leads: commits, reads, and their growth (`docs/rfcs/0026-offsets-that-grow.md`).
+//! The offset stores that a volume leads: commits, reads, and their growth (`docs/design/groups.md#the-offset-store`).
 //!
 //! Ordinary replication commits the changes. A read returns only after everything that it has read is committed.
 

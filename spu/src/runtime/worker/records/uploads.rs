@@ -1,5 +1,5 @@
 //! The worker's part of uploads: it finds the logs that have work, reads for the uploader, and holds producers back that
-//! outrun it (`docs/rfcs/0042-eviction.md`).
+//! outrun it (`docs/design/object-store.md#eviction`).
 
 use std::ops::Range;
 use std::time::Duration;

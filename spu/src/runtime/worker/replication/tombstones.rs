@@ -1,5 +1,5 @@
 //! Cleaning among replicas: their reports, the bound for tombstones, and copies that must start afresh
-//! (`docs/rfcs/0038-tombstones-and-replicas.md`).
+//! (`docs/design/compaction.md#tombstones-wait-for-every-replica`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The trims that followers ask of their leaders (`docs/rfcs/0028-trims-for-followers.md`).
+//! The trims that followers ask of their leaders (`docs/design/retention.md#trims-for-followers`).
 
 use std::time::Duration;
 
