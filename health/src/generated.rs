@@ -142,13 +142,13 @@ fn section(code: Code) -> String {
             format!("{} after {}, in Prometheus `{}`", urgency(own), delay(own), rule_name(code))
         }
     };
-    // It may change something, so it is no way to confirm a finding.
+    // The top of the page names this command once for all findings.
     let next = match page.next {
         "plimsoll cluster health" => String::new(),
         command => format!("- **Next command:** `{command}`.\n"),
     };
     format!(
-        "\n### {}\n\n{}\n\n- **Users notice:** {}\n- **Confirm:** `plimsoll cluster health`.\n- **Do:** {}\n{next}- **Severity:** {}; {alert}.\n",
+        "\n### {}\n\n{}\n\n- **Users notice:** {}\n- **Do:** {}\n{next}- **Severity:** {}; {alert}.\n",
         page.code,
         page.cause,
         page.effect,

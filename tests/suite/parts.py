@@ -8,6 +8,7 @@ import random
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -152,6 +153,13 @@ def advisories(logs: Path) -> Counts:
     if not shutil.which("cargo-deny"):
         return skipped("advisories: cargo-deny is not installed (cargo install --locked cargo-deny)")
     return script("cargo", "deny", "--locked", "check")(logs)
+
+
+def manual(logs: Path) -> Counts:
+    machine.setup("setup_conda", "mdbook")
+    if not shutil.which("mdbook"):
+        return skipped("manual: mdbook is not installed (cargo install --locked mdbook)")
+    return script(sys.executable, "tests/suite/site_of_manual.py")(logs)
 
 
 def package(logs: Path) -> Counts:
@@ -342,6 +350,7 @@ PARTS: Sequence[Part] = (
         script("scripts/fuzz"),
         ("kafka/src/wire", "proto/src/batch", "tests/fuzz/src"),
     ),
+    Part("manual", 1, "the site that mdbook makes of the manual", manual, ("docs", "book.toml")),
     Part(
         "advisories",
         1,

@@ -32,7 +32,7 @@ def examples(heading: str, language: str) -> list[str]:
 
 def the_limits_leave_room_for_a_database(laptop: Laptop) -> None:
     disk = mounted(laptop, large_disk(laptop.home / "disk", 400))
-    [settings] = examples("Leave room for a database", "toml")
+    [settings] = examples("Leave space for a database", "toml")
     (laptop.home / "limits.toml").write_text(settings)
     server = laptop.serve(disk / "data", "--config", "limits.toml")
     assert 17 << 30 < server.at["room_bytes"] <= 18 << 30, server.at

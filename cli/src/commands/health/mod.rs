@@ -199,19 +199,3 @@ pub(crate) async fn cluster_health(args: QueryArgs, host: &Host) -> Outcome {
         Verdict::Critical => Err(Failure::silent(exit::Code::Critical)),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_page_of_codes_is_exact() {
-        let row = |code: &Code| {
-            let Page { code, severity, cause, .. } = code.page();
-            format!("| `{code}` | {} | {cause} |\n", severity.name())
-        };
-        let rows: String = CODES.iter().map(row).collect();
-        let table = format!("| code | severity | problem |\n|---|---|---|\n{rows}");
-        crate::pages::assert_tables("reference/health.md", "codes", &[("health", table)]);
-    }
-}

@@ -129,8 +129,7 @@ async fn alerts_and_the_dashboard_use_only_what_a_running_cluster_has() {
         *types.entry(line.split(' ').next().unwrap_or_default()).or_default() += 1;
     }
     assert!(types.values().all(|times| *times == 1), "a family is there twice: {types:?}");
-    let health = std::fs::read_to_string(repository().join("docs/reference/health.md"))
-        .expect("docs/reference/health.md is there");
+    let runbooks = std::fs::read_to_string(repository().join("docs/runbooks.md")).expect("the runbooks");
     for file in ["prometheus/rules.yaml", "prometheus/rules_test.yaml", "grafana/plimsoll.json"] {
         let text =
             std::fs::read_to_string(repository().join("deploy").join(file)).expect("the file is there");
@@ -139,7 +138,7 @@ async fn alerts_and_the_dashboard_use_only_what_a_running_cluster_has() {
         for code in
             text.lines().filter_map(|line| line.split_once(" code: ")?.1.split([' ', ',', '}']).next())
         {
-            assert!(health.contains(&format!("\n| `{code}` |")), "{file}: {code} is no health code");
+            assert!(runbooks.contains(&format!("\n### {code}\n")), "{file}: {code} is no health code");
         }
     }
 }
