@@ -289,7 +289,12 @@ PARTS: Sequence[Part] = (
         7,
         "the recipes for one machine, and Sentry's consumers on a full disk; needs root",
         kafka("one-machine"),
-        ("docs/start/one-machine.md", "docs/start/bundled-kafka.md", "cli/src/commands/server", "tests/kafka/standalone"),
+        (
+            "docs/start/one-machine.md",
+            "docs/start/bundled-kafka.md",
+            "cli/src/commands/server",
+            "tests/kafka/standalone",
+        ),
     ),
     Part(
         "package",

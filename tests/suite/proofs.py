@@ -1,8 +1,8 @@
 """Runs the proofs, and prints one line for each: "PROOF name cases=N failed=N skipped=N ...".
 
 The status is 0 only if nothing failed. Cases that can't run on this machine are skipped with a reason.
-docs/contributing/proofs.md explains each proof. PLIMSOLL_SEED repeats model, cleaning, reservation, real-disks, fuzz and
-controller-journal. PLIMSOLL_PROVE_MINUTES=10 shortens offsets-commits.
+docs/contributing/proofs.md explains each proof. PLIMSOLL_SEED repeats model, cleaning, reservation,
+real-disks, fuzz and controller-journal. PLIMSOLL_PROVE_MINUTES=10 shortens offsets-commits.
 """
 
 from __future__ import annotations

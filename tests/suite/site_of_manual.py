@@ -1,4 +1,4 @@
-"""Builds the site of the manual with mdbook, and checks its links, its search, and that it needs no network."""
+"""Builds the site of the manual, and checks its links, its search, and that it needs no network."""
 
 from __future__ import annotations
 
