@@ -1,4 +1,4 @@
-//! The table of all health codes. `docs/reference/health.md`, `docs/runbooks.md` and the rules for Prometheus are made from it.
+//! The table of all health codes. `docs/runbooks.md` and the rules for Prometheus are made from it.
 //!
 //! | column | content |
 //! |---|---|
