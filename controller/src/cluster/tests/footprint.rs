@@ -151,16 +151,16 @@ fn the_largest_counters_are_covered() {
 }
 
 #[test]
-fn the_rfc_tells_the_room_of_every_kind_of_entry() {
+fn the_design_note_tells_the_room_of_every_kind_of_entry() {
     let proto = include_str!("../../../../proto/proto/plimsoll/v1/entry.proto");
-    let rfc = include_str!("../../../../docs/design/controllers.md#space-in-the-journal");
+    let note = include_str!("../../../../docs/design/controllers.md");
     let (changes, _) = proto.split_once("oneof change {").unwrap().1.split_once('}').unwrap();
     let fields = changes.lines().filter(|line| !line.trim().starts_with("//"));
     let kinds: Vec<_> = fields.filter_map(|line| line.split_whitespace().nth(1)).collect();
     assert!(kinds.contains(&"create_topic"));
     for kind in kinds {
         assert!(
-            rfc.contains(&format!("`{kind}`")),
+            note.contains(&format!("`{kind}`")),
             "decide how much room {kind} needs, and add it to the table"
         );
     }
