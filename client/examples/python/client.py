@@ -9,8 +9,8 @@ It needs grpcio and the stubs that grpcio-tools makes. From the root of the repo
     seq 1 1000 | PYTHONPATH=gen venv/bin/python client/examples/python/client.py 127.0.0.1:7001 produce flights
     PYTHONPATH=gen venv/bin/python client/examples/python/client.py 127.0.0.1:7001 consume flights
 
-docs/reference/protocol.md explains the protocol. This client sends one batch at a time. An application should keep several batches
-in flight, and write to partitions in parallel.
+docs/contributing/writing-a-client.md explains the protocol. This client sends one batch at a time. An application should keep
+several batches in flight, and write to partitions in parallel.
 """
 
 import queue
