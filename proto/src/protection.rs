@@ -1,4 +1,4 @@
-//! The requests that a protected topic refuses (`docs/design/retention.md#a-limit-that-keeps-unread-records`). Pure.
+//! The requests that a protected topic refuses (`docs/design/topic-settings.md#protection`). Pure.
 //!
 //! Servers enforce these rules. Dry runs use them, too.
 

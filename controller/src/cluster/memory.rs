@@ -1,5 +1,5 @@
 //! Nodes that refuse records for lack of memory. One entry of constant size moves all their leaderships
-//! (`docs/design/placement.md#drained-disks`).
+//! (`docs/design/memory.md#a-node-without-memory-hands-over`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Decides when a node counts as lacking memory, and when that ends (`docs/design/placement.md#drained-disks`).
+//! Decides when a node counts as lacking memory, and when that ends (`docs/design/memory.md#a-node-without-memory-hands-over`).
 //!
 //! Pure. Times are measured between heartbeats, so silence decides nothing.
 

@@ -8,7 +8,7 @@
 //!     end ---------------------------------------> end with a status
 //! ```
 //! The messages and their meaning are those of the gRPC method. A server that does not know the greeting closes the
-//! connection, and the client uses gRPC. `docs/reference/protocol.md` has the bytes.
+//! connection, and the client uses gRPC. `docs/contributing/writing-a-client.md` has the bytes.
 
 mod call;
 mod frame;

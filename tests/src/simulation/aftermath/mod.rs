@@ -296,6 +296,7 @@ impl Aftermath<'_> {
             ));
         }
         let nodes = info.replicas.iter().map(|replica| replica.spu_id);
+        let nodes = nodes.filter(|node| !self.has_met_the_ledger(*node));
         let mut nodes = nodes.filter(|node| !(topic == CAPPED && self.has_met_both_floods(*node)));
         let behind =
             nodes.find(|node| self.oracle.has_room(*node, is_runaway) && !info.in_sync.contains(node))?;
@@ -307,6 +308,11 @@ impl Aftermath<'_> {
     fn has_met_both_floods(&self, node: u32) -> bool {
         let is_absent = self.plan.obstacle == Obstacle::AbsentFollowers;
         is_absent && self.has_stopped(node, CAPPED) && self.has_stopped(node, RUNAWAY)
+    }
+
+    /// True if the ledger has taken the room that the runaway topic left. It has no limit, and the oracle does not know its size.
+    fn has_met_the_ledger(&self, node: u32) -> bool {
+        self.has_stopped(node, RUNAWAY) && self.has_stopped(node, super::ledger::TOPIC)
     }
 
     fn has_stopped(&self, node: u32, topic: &str) -> bool {
