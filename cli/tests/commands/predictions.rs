@@ -197,7 +197,7 @@ async fn a_partition_that_is_down_is_named_and_fails_no_listing() {
     assert_eq!(world.json("topic alter t --retention 1h --dry-run")["loss"]["partitions_unknown"], 1);
     let (_console, browser) = console(&folder, &["--controller", &world.0.controller_addresses()[0]]);
     for (path, words) in
-        [("/topics", "1 down"), ("/topic?name=t", "at least 0"), ("/group?name=g", "no answer")]
+        [("/topics", "1 down"), ("/topic?name=t", ">unknown<"), ("/group?name=g", "no answer")]
     {
         browser.until(path, words).has(200, &[]);
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use plimsoll_proto::backup::is_uploaded;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::quota::Quotas;
@@ -189,7 +190,9 @@ fn begin(
     store.recovering_from = start.folder.clone();
     store.remote_from_bytes = start.remote_from_bytes;
     store.keeps_expired_at_ms = start.keeps_expired_at_ms;
-    store.backup = (catalog.interval_ms > 0).then_some(v1::BackupState {
+    // Below this level, only a back-up has a catalog.
+    let has_backup = catalog.interval_ms > 0 || !applying.state.feature_level().has(Feature::Adoption);
+    store.backup = has_backup.then_some(v1::BackupState {
         complete_ms: catalog.complete_ms,
         records_ms: catalog.records_ms,
         ..begun(catalog.interval_ms, applying.time_ms)

@@ -97,7 +97,7 @@ async fn a_bad_disk_is_found_by_a_scrub_named_by_health_and_healed() {
     others.iter().for_each(|spu| cluster.spu(*spu).kill());
     Damage::Lost(Segment::Middle).strike(&copy(&cluster, &client, alone)).expect("a file is removed");
     json(&cluster, &["disk", "scrub", "--spu", &alone.to_string(), "--no-wait"]).await;
-    let damaged = format!("t/0 on spu {alone}: lacks ");
+    let damaged = format!("t/0 on spu {alone}: t/0 lacks ");
     health(&cluster, 11, &["REPLICA_DAMAGED", &damaged, "does not answer"]).await;
     for spu in others {
         cluster.spu(spu).start().expect("starts");

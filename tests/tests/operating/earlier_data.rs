@@ -150,6 +150,7 @@ async fn state(cluster: &Cluster, client: &Client, expected: &Value) -> Value {
         let described = cluster.ask(&["group", "describe", name]);
         let offsets = described["offsets"].as_array().expect("offsets").iter();
         let offsets: Map<_, _> = offsets
+            .filter(|at| !at["committed"].is_null())
             .map(|at| {
                 (
                     format!("{}/{}", at["topic"].as_str().unwrap_or("?"), at["partition"]),
