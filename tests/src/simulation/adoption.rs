@@ -399,16 +399,20 @@ impl Adoption<'_> {
         };
         let all_done =
             self.observer.wait_for("the group has done all jobs", WAIT_MAX, || undone().is_empty());
-        tokio::select! {
-            biased;
-            done = Box::pin(all_done) => done.map_err(|why| format!("{why}: {:?}", undone()))?,
-            () = Box::pin(self.work(client, &image.topics[&jobs].name)) => {}
-        }
         let write = async || {
             let producer = client.producer(&image.topics[&jobs].name).deadline(CALL_MAX).build().await?;
             Ok(producer.send(Record::new("new")).await?.await.map(drop)?)
         };
-        retry(self.observer, "write to an adopted topic", write).await
+        let goes_on = async {
+            all_done.await.map_err(|why| format!("{why}: {:?}", undone()))?;
+            retry(self.observer, "write to an adopted topic", write).await
+        };
+        // The topic may be full until the group has committed its last jobs.
+        tokio::select! {
+            biased;
+            result = Box::pin(goes_on) => result,
+            () = Box::pin(self.work(client, &image.topics[&jobs].name)) => Err("the group has stopped".into()),
+        }
     }
 }
 

@@ -20,6 +20,7 @@ use plimsoll_client::{
 use plimsoll_history::{Payload, Trouble, Victim};
 use plimsoll_host::Random;
 use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::settings::group::EXPECTED;
 use plimsoll_proto::v1::Reason;
 
 use super::copies::{self, retry};
@@ -194,6 +195,11 @@ impl Kept<'_> {
         let admin = self.observer.client.admin();
         retry(self.observer, "protect the topic", async || Ok(admin.alter_topic(request.clone()).await?))
             .await?;
+        if is_named {
+            let group = self.observer.client.group("kept-dead");
+            let expect_loss = async || Ok(group.configure(&[(EXPECTED.name, Some("loss"))], false).await?);
+            retry(self.observer, "expect the loss of the group that nobody waits for", expect_loss).await?;
+        }
         for group in if is_named { &["kept-dead"][..] } else { &[QUICK.0, SLOW.0] } {
             self.set_offsets(group, async |_| Ok(Offset::ZERO)).await?;
         }

@@ -296,7 +296,7 @@ impl Aftermath<'_> {
             ));
         }
         let nodes = info.replicas.iter().map(|replica| replica.spu_id);
-        let nodes = nodes.filter(|node| !self.has_met_the_ledger(*node));
+        let nodes = nodes.filter(|node| !self.has_met_a_side_topic(*node));
         let mut nodes = nodes.filter(|node| !(topic == CAPPED && self.has_met_both_floods(*node)));
         let behind =
             nodes.find(|node| self.oracle.has_room(*node, is_runaway) && !info.in_sync.contains(node))?;
@@ -310,9 +310,12 @@ impl Aftermath<'_> {
         is_absent && self.has_stopped(node, CAPPED) && self.has_stopped(node, RUNAWAY)
     }
 
-    /// True if the ledger has taken the room that the runaway topic left. It has no limit, and the oracle does not know its size.
-    fn has_met_the_ledger(&self, node: u32) -> bool {
-        self.has_stopped(node, RUNAWAY) && self.has_stopped(node, super::ledger::TOPIC)
+    /// True if the topic of another feature has taken the room that the runaway topic left. The oracle does not know its size.
+    fn has_met_a_side_topic(&self, node: u32) -> bool {
+        let image = self.observer.client.metadata();
+        let names = image.topics.values().map(|topic| topic.name.as_str());
+        let mut side_topics = names.filter(|name| ![RUNAWAY, CAPPED, KEYED].contains(name));
+        self.has_stopped(node, RUNAWAY) && side_topics.any(|topic| self.has_stopped(node, topic))
     }
 
     fn has_stopped(&self, node: u32, topic: &str) -> bool {

@@ -136,7 +136,8 @@ impl DiskWatch {
                     self.levels.reclaimed(bytes);
                     logs.context().meter().reclaimed(reason, bytes);
                     if let Some(mut local) = logs.local(&partition) {
-                        local.replica_mut().tracked.expired_to = to;
+                        let replica = local.replica_mut();
+                        replica.tracked.expire(to, replica.settings.unread_from);
                     }
                     tracing::debug!(%partition, %from, %to, bytes, ?reason, "the node deleted records");
                 }
