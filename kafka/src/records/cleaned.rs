@@ -20,13 +20,13 @@ pub(super) const EMPTY_BATCH: i16 = 11;
 /// Most batches that are searched for the last record of a log.
 const STEPS_BACK_MAX: usize = 4096;
 
-/// Reads batches that have records. Goes on behind those that have none.
-pub(super) async fn fetch_records(
+/// Removes the batches without records from the result of `job`. If no other is left, goes on behind them.
+pub(super) async fn only_records(
     broker: &Broker,
     job: FetchJob,
+    mut fetched: Fetched,
     takes_empty_batch: bool,
 ) -> Result<Fetched, ErrorDetail> {
-    let mut fetched = fetch(broker, job).await?;
     while has_empty_batch(&fetched.batches) {
         let (mut records, mut last) = (BytesMut::new(), None);
         for (header, batch) in iter_batches(&fetched.batches).map_while(Result::ok) {

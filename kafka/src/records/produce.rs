@@ -16,7 +16,7 @@ use plimsoll_proto::ids::{LeaderEpoch, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{Acks, ErrorDetail, ProduceAck, Reason, TopicConfig};
 use plimsoll_spu::room::ClientName;
-use plimsoll_spu::runtime::{NodeHandle, ProduceJob, ProduceResult, TransactionName};
+use plimsoll_spu::runtime::{Intake, NodeHandle, ProduceJob, ProduceResult, TransactionName};
 use tokio::sync::oneshot;
 
 use super::outlook::{self, Outlook};
@@ -95,13 +95,15 @@ pub(crate) async fn begin(broker: Arc<Broker>, sender: Sender, request: Produce,
     let transaction = transactional_id.map(|id| TransactionName { id: id.as_str().into(), adds_partition });
     let mut yield_at = broker.host.clock.now() + CHECKS_MAX;
     let mut begun = Vec::with_capacity(topics.len());
+    let mut intake = broker.node.intake();
     for (topic, partitions) in topics {
         let mut all = Vec::with_capacity(partitions.len());
         for records in partitions {
             let index = records.partition;
             let one = match &asked {
                 Ok(acks) => {
-                    queue(&broker, &sender, &topic, records, (*acks, timeout), transaction.as_ref()).await
+                    let wishes = (*acks, timeout, transaction.as_ref());
+                    queue(&broker, &sender, &mut intake, &topic, records, wishes).await
                 }
                 Err(refused) => Begun::Refused(refused.clone()),
             };
@@ -113,6 +115,8 @@ pub(crate) async fn begin(broker: Arc<Broker>, sender: Sender, request: Produce,
         }
         begun.push((topic, all));
     }
+    intake.send().await;
+    drop(intake);
     Due::perhaps(async move {
         let mut outcomes = Vec::with_capacity(begun.len());
         let sequences = &sender.sequences;
@@ -143,10 +147,10 @@ fn unanswered(outcomes: &Outcomes) -> Result<Answer, Broken> {
 async fn queue(
     broker: &Broker,
     sender: &Sender,
+    intake: &mut Intake<'_>,
     topic: &TopicRef,
     records: Records,
-    (acks, timeout): (Acks, Duration),
-    transaction: Option<&TransactionName>,
+    (acks, timeout, transaction): (Acks, Duration, Option<&TransactionName>),
 ) -> Begun {
     let image = broker.image();
     let place = sender.sequences.begin(topic, records.partition, &records.batch);
@@ -162,7 +166,7 @@ async fn queue(
             job.transaction = transaction.cloned();
             job.client = Some(sender.name.clone());
             job.batch = job.batch.with_if_unknown(place.map(|place| place.if_unknown).unwrap_or_default());
-            Begun::Waits(broker.node.produce(job).await, place)
+            Begun::Waits(intake.add(job).await, place)
         }
         Err(refused) => Begun::Refused(refused),
     }

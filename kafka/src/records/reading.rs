@@ -3,22 +3,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
-use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
+use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched, Offer};
 
 use super::cleaned;
 use crate::broker::Broker;
 use crate::offsets_view;
 
-/// Partitions that are read at the same time.
-const AT_ONCE: usize = 16;
-/// Partitions whose ends are asked for at the same time.
-const ENDS_AT_ONCE: usize = 128;
+/// No partition gets more than an equal share among this many, so that a busy one does not keep the others from being read.
+const SHARES_MAX: usize = 16;
 /// Smallest share of a partition in a large answer. Many small reads cost more than few large ones.
 const SHARE_BYTES_MIN: usize = 256 << 10;
 /// A wait asks for at least this much. If no more has come, its records go into the answer without another read.
@@ -118,48 +115,53 @@ pub(super) async fn read(
         && let Some(part) = parts.iter_mut().find(|part| part.lacks_memory())
     {
         part.job.wait_max = MEMORY_WAIT_MAX;
-        Box::pin(read_one(broker, part, bounds.bytes_max)).await;
+        let job = FetchJob { bytes_max: part.job.bytes_max.min(bounds.bytes_max), ..part.job };
+        Box::pin(read_one(broker, part, job, Offer::default())).await;
     }
     parts.into_iter().map(|part| part.result).collect()
 }
 
 /// Reads the partitions that need it, in the order of the request, up to `limit` bytes.
 async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) {
-    let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.needs_read).collect();
+    let parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.needs_read).collect();
+    let share = limit / parts.len().clamp(1, SHARES_MAX);
+    let share_min = if limit >= SHARES_MAX * SHARE_BYTES_MIN { SHARE_BYTES_MIN } else { 1 };
+    let job_of = |part: &&mut Part| FetchJob { bytes_max: part.job.bytes_max.min(share), ..part.job };
+    // The view of offsets is no log of a volume.
+    let with_kind = |job: FetchJob| (job, !offsets_view::has(broker, job.partition));
+    let jobs: Vec<(FetchJob, bool)> = parts.iter().map(job_of).map(with_kind).collect();
+    let of_logs: Vec<FetchJob> = jobs.iter().filter(|(_, is_log)| *is_log).map(|(job, _)| *job).collect();
+    let mut offers = broker.node.offers(&of_logs, limit).await.into_iter();
     let mut taken = 0;
     let mut is_full = false;
-    let share_min = if limit >= AT_ONCE * SHARE_BYTES_MIN { SHARE_BYTES_MIN } else { 1 };
-    let mut rest = &mut parts[..];
-    while !is_full && !rest.is_empty() {
-        // Each gets the same share, so that a busy partition does not keep the others from being read.
-        let left = limit.saturating_sub(taken);
-        let some;
-        (some, rest) = rest.split_at_mut((left / share_min).clamp(1, AT_ONCE).min(rest.len()));
-        let each = left / some.len();
-        join_all(some.iter_mut().map(|part| read_one(broker, part, each))).await;
-        for part in some {
-            if taken > 0 && taken + part.size() > limit {
-                part.put_back();
-                is_full = true;
-            }
-            taken += part.size();
+    for (part, (job, is_log)) in parts.into_iter().zip(jobs) {
+        let offer = is_log.then(|| offers.next()).flatten().unwrap_or_default();
+        if taken > 0 && (is_full || offer.lacks_room()) {
+            part.result = match offer.ends() {
+                Some(ends) => Ok(ends),
+                None => Box::pin(fetch(broker, FetchJob { from: FetchFrom::Latest, ..job })).await,
+            };
+            continue;
         }
+        read_one(broker, part, job, offer).await;
+        if taken > 0 && taken + part.size() > limit {
+            part.put_back();
+            is_full = true;
+        }
+        taken += part.size();
         is_full |= taken > 0 && taken + share_min > limit;
     }
-    for some in rest.chunks_mut(ENDS_AT_ONCE) {
-        join_all(some.iter_mut().map(|part| ends_only(broker, part))).await;
-    }
 }
 
-async fn read_one(broker: &Broker, part: &mut Part, bytes_max: usize) {
-    let job = FetchJob { bytes_max: part.job.bytes_max.min(bytes_max), ..part.job };
-    (part.result, part.needs_read) =
-        (cleaned::fetch_records(broker, job, part.takes_empty_batch).await, false);
-}
-
-/// Asks only for the ends of a partition whose records find no room in the answer.
-async fn ends_only(broker: &Broker, part: &mut Part) {
-    part.result = fetch(broker, FetchJob { from: FetchFrom::Latest, ..part.job }).await;
+async fn read_one(broker: &Broker, part: &mut Part, job: FetchJob, offer: Offer) {
+    let first = accept(broker, job, offer).await;
+    part.result = match first {
+        Ok(fetched) if cleaned::has_empty_batch(&fetched.batches) => {
+            Box::pin(cleaned::only_records(broker, job, fetched, part.takes_empty_batch)).await
+        }
+        other => other,
+    };
+    part.needs_read = false;
 }
 
 /// The job that waits for new records of a partition. `None` if the client's limit lets no more into this answer.
@@ -228,14 +230,18 @@ async fn wait(
 ///
 /// Consumers take the gap for one that compaction left. "Out of range" would send them to the start or to the end of the
 /// log, so that they repeat or skip records that are whole.
-pub(super) async fn fetch(broker: &Broker, mut job: FetchJob) -> Result<Fetched, ErrorDetail> {
+pub(super) async fn fetch(broker: &Broker, job: FetchJob) -> Result<Fetched, ErrorDetail> {
+    accept(broker, job, Offer::default()).await
+}
+
+async fn accept(broker: &Broker, mut job: FetchJob, mut offer: Offer) -> Result<Fetched, ErrorDetail> {
     if offsets_view::has(broker, job.partition) {
         let fetched = Box::pin(broker.offsets_view.fetch(broker, job)).await?;
         let memory = broker.node.memory().answers.take(fetched.batches.len()).await;
         return Ok(Fetched { batches: memory.attach(fetched.batches), ..fetched });
     }
     loop {
-        let result = broker.node.peek(job).await;
+        let result = broker.node.accept(job, std::mem::take(&mut offer)).await;
         let Some(behind) = result.as_ref().err().and_then(|detail| behind_loss(job.from, detail)) else {
             return result;
         };

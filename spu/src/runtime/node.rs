@@ -55,6 +55,8 @@ pub struct VolumeTuning {
     pub dirty_bytes_max: u64,
     /// Number of logs that keep their file open, for all volumes together. Default 256.
     pub open_logs_max: usize,
+    /// See [`VolumeSettings::small_batch_bytes`].
+    pub small_batch_bytes: usize,
     /// Size of the journal and the ballast of a controller in the same process and data directory. It does not count as other files. Default 0.
     pub controller_bytes: u64,
     /// Time and speed of scrubs.
@@ -85,6 +87,7 @@ impl Default for VolumeTuning {
             dirty_bytes_max: 64 << 20,
             controller_bytes: 0,
             open_logs_max: 256,
+            small_batch_bytes: VolumeSettings::SMALL_BATCH_BYTES,
             scrub: ScrubSettings::default(),
             busy_poll: false,
             memory_bytes: 1 << 30,
@@ -161,6 +164,7 @@ impl Node {
                     marks: settings.tuning.marks,
                     dirty_bytes_max: settings.tuning.dirty_bytes_max,
                     open_logs_max: settings.tuning.open_logs_max,
+                    small_batch_bytes: settings.tuning.small_batch_bytes,
                     producers_max,
                     reserve_bytes: settings.tuning.reserve_bytes,
                     retention_interval: settings.tuning.retention_interval,

@@ -173,6 +173,9 @@ pub struct SpuSettings {
     /// Not a key: `plimsoll standalone` sets it. See [`VolumeTuning::controller_bytes`].
     #[serde(skip)]
     pub controller_bytes: u64,
+    /// Not a key: the simulation lowers it, because its batches are small. See [`VolumeTuning::small_batch_bytes`].
+    #[serde(skip)]
+    pub small_batch_bytes: usize,
 }
 
 impl Default for SpuSettings {
@@ -239,6 +242,7 @@ impl Default for SpuSettings {
             tls_optional: false,
             tls_crl: None,
             controller_bytes: 0,
+            small_batch_bytes: VolumeTuning::default().small_batch_bytes,
         }
     }
 }
@@ -452,6 +456,7 @@ impl SpuSettings {
             dirty_bytes_max: self.dirty_bytes_max.0,
             in_flight_bytes_max: self.produce_in_flight_bytes_max.map(|most| most.0),
             controller_bytes: self.controller_bytes,
+            small_batch_bytes: self.small_batch_bytes,
             busy_poll: self.busy_poll && !self.no_busy_poll,
             scrub: ScrubSettings { interval: self.scrub_interval.0, bytes_a_second: self.scrub_rate.0 },
             ..VolumeTuning::default()

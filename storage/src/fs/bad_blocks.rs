@@ -108,8 +108,8 @@ impl DiskFile for PatchyFile {
         self.file.write_at(bytes, offset)
     }
 
-    fn write_both(&self, pieces: [&[u8]; 2], offset: u64) -> Result<(), DiskError> {
-        self.file.write_both(pieces, offset)
+    fn write_pieces(&self, pieces: &[&[u8]], offset: u64) -> Result<(), DiskError> {
+        self.file.write_pieces(pieces, offset)
     }
 
     fn write_over(&self, bytes: &[u8], offset: u64) -> Result<(), DiskError> {
@@ -144,6 +144,14 @@ impl DiskFile for PatchyFile {
 
     fn is_cached(&self, offset: u64) -> bool {
         self.file.is_cached(offset)
+    }
+
+    fn read_cached(&self, buf: &mut [u8], offset: u64) -> Option<usize> {
+        self.file.read_cached(buf, offset)
+    }
+
+    fn can_read_cached(&self) -> bool {
+        self.file.can_read_cached()
     }
 
     fn start_write(&self, offset: u64, len: u64) {

@@ -263,18 +263,16 @@ pub trait DiskFile: Send + Sync {
     /// `OutOfSpace{written}` after a short write: the caller must first cut the file back to its last good
     /// length.
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<(), DiskError>;
-    /// Writes two pieces, one behind the other.
+    /// Writes at most 1,024 pieces, one behind the other.
     ///
     /// # Errors
-    /// As [`DiskFile::write_at`]. A part of the first piece may be written, or all of it and a part of the
-    /// second.
-    fn write_both(&self, pieces: [&[u8]; 2], offset: u64) -> Result<(), DiskError> {
-        let [first, second] = pieces;
-        self.write_at(first, offset)?;
-        if second.is_empty() {
-            return Ok(());
+    /// As [`DiskFile::write_at`]. Any first part of the bytes may be written.
+    fn write_pieces(&self, pieces: &[&[u8]], mut offset: u64) -> Result<(), DiskError> {
+        for piece in pieces.iter().filter(|piece| !piece.is_empty()) {
+            self.write_at(piece, offset)?;
+            offset = offset.saturating_add(piece.len() as u64);
         }
-        self.write_at(second, offset.saturating_add(first.len() as u64))
+        Ok(())
     }
     /// Like [`DiskFile::write_at`], for blocks whose other content is no longer needed. See
     /// [`over_bad_blocks`].
@@ -330,6 +328,14 @@ pub trait DiskFile: Send + Sync {
     /// False if a read of this byte would wait for the device. Only a hint; true if the filesystem does not tell.
     fn is_cached(&self, offset: u64) -> bool {
         let _ = offset;
+        true
+    }
+    /// As [`DiskFile::read_at`], but never waits for the device. So it may read fewer bytes. `None` if it reads nothing.
+    fn read_cached(&self, buf: &mut [u8], offset: u64) -> Option<usize> {
+        self.is_cached(offset).then(|| self.read_at(buf, offset).ok())?
+    }
+    /// False if [`DiskFile::read_cached`] never works on this filesystem.
+    fn can_read_cached(&self) -> bool {
         true
     }
     /// Drops a range from the page cache. Only for ranges that a sync has made durable: after a failed write,

@@ -54,9 +54,9 @@ pub(super) fn forget(file: &OwnedFd, offset: u64, len: u64) {
     }
 }
 
-/// False if a read of this byte would wait for the device.
-pub(super) fn is_cached(file: &OwnedFd, offset: u64) -> bool {
-    preadv2(file, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT) != Err(Errno::AGAIN)
+/// Reads only what the page cache has. `EAGAIN` if that is nothing, and `EOPNOTSUPP` if the filesystem can't tell.
+pub(super) fn read(file: &OwnedFd, buf: &mut [u8], offset: u64) -> Result<usize, Errno> {
+    preadv2(file, &mut [IoSliceMut::new(buf)], offset, ReadWriteFlags::NOWAIT)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use plimsoll_proto::locks::IgnorePoison as _;
 use rustix::fs::{self as sys, AtFlags, CWD, FallocateFlags, FileType, Mode, OFlags};
@@ -203,6 +203,7 @@ impl Disk for RealDisk {
             fd,
             reserves: Arc::clone(&self.reserves),
             writes_through: self.writes_through,
+            can_read_cached: OnceLock::new(),
         }))
     }
 
@@ -368,6 +369,7 @@ struct RealFile {
     fd: OwnedFd,
     reserves: Arc<AtomicBool>,
     writes_through: bool,
+    can_read_cached: OnceLock<bool>,
 }
 
 impl RealFile {
@@ -410,15 +412,14 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
-    fn write_both(&self, pieces: [&[u8]; 2], offset: u64) -> Result<(), DiskError> {
-        let [first, second] = pieces;
-        let parts = [IoSlice::new(first), IoSlice::new(second)];
+    fn write_pieces(&self, pieces: &[&[u8]], offset: u64) -> Result<(), DiskError> {
+        let parts: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
         // The call may write only a part. The rest is then written piece by piece. That is rare, and it
         // returns the error behind the short write.
         let taken = match rustix::io::pwritev(&self.fd, &parts, offset) {
             Ok(taken) => taken,
             Err(Errno::INTR) => 0,
-            Err(errno) => return Err(self.write_error(errno, 0, first.len() + second.len())),
+            Err(errno) => return Err(self.write_error(errno, 0, pieces.iter().map(|it| it.len()).sum())),
         };
         let mut at = 0;
         for piece in pieces {
@@ -476,7 +477,17 @@ impl DiskFile for RealFile {
     }
 
     fn is_cached(&self, offset: u64) -> bool {
-        page_cache::is_cached(&self.fd, offset)
+        page_cache::read(&self.fd, &mut [0], offset) != Err(Errno::AGAIN)
+    }
+
+    fn read_cached(&self, buf: &mut [u8], offset: u64) -> Option<usize> {
+        page_cache::read(&self.fd, buf, offset).ok()
+    }
+
+    fn can_read_cached(&self) -> bool {
+        // Behind the end of the file, the device is not asked.
+        let works = || matches!(page_cache::read(&self.fd, &mut [0], 1 << 40), Ok(_) | Err(Errno::AGAIN));
+        *self.can_read_cached.get_or_init(works)
     }
 
     fn start_write(&self, offset: u64, len: u64) {

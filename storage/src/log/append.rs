@@ -125,7 +125,7 @@ impl PartitionLog {
         if let Some(cause) = self.durability.failure() {
             return Err(AppendFailure::Refused(AppendError::VolumeFailed { cause, written: false }));
         }
-        let (needed_bytes, base_offset) = (bytes_of(pieces), self.log_end());
+        let needed_bytes = bytes_of(pieces);
         let file_end = self.segments.active().size + needed_bytes;
         let segment_bytes = self.settings.effective_segment_bytes(env.capacity_bytes);
         self.roll_if_due(env, needed_bytes, segment_bytes).map_err(|error| AppendFailure::Disk {
@@ -147,17 +147,23 @@ impl PartitionLog {
             };
         }
         appended?;
-        self.record_transactions(headers, env.wall_ms);
+        Ok(self.record(headers, env.wall_ms))
+    }
+
+    /// Tells the other parts of the log of batches that the segments have taken.
+    pub(super) fn record(&mut self, headers: &[BatchHeader], wall_ms: u64) -> Appended {
+        self.record_transactions(headers, wall_ms);
         for header in headers {
             if let Some(epoch) = header.leader_epoch {
                 self.epochs.wrote(epoch, header.base_offset);
             }
-            self.producers.record_at(header, env.wall_ms);
+            self.producers.record_at(header, wall_ms);
         }
         self.checkpoint.outdate();
         let log_end = self.offsets().log_end();
-        self.producers.expire(env.wall_ms);
-        Ok(Appended { base_offset, end_offset: log_end, log_end, duplicate: false })
+        self.producers.expire(wall_ms);
+        let base_offset = headers.first().map_or(log_end, |first| first.base_offset);
+        Appended { base_offset, end_offset: log_end, log_end, duplicate: false }
     }
 
     /// True if an append of `bytes` begins a new segment.

@@ -49,6 +49,11 @@ impl<'a> TransactionView<'a> {
         }
     }
 
+    /// False if no batch can be aborted or undecided, so that [`Self::committed_read`] changes nothing.
+    pub fn is_used(self) -> bool {
+        self.0.transactions.is_used() || self.0.transactions.lost_markers().is_some()
+    }
+
     /// True if reading the log would tell more than is known.
     pub(crate) fn wants_reading(self) -> bool {
         !self.is_certain() && (self.0.transactions.seen() == Seen::Unknown || !self.awaits_repair())

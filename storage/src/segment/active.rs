@@ -200,6 +200,11 @@ impl ActiveSegment {
         self.file.is_some()
     }
 
+    /// The log file, if it is open.
+    pub(crate) fn shared_file(&self) -> Option<Arc<dyn DiskFile>> {
+        self.file.clone()
+    }
+
     pub(super) fn open_file(&self) -> Option<&dyn DiskFile> {
         self.file.as_deref()
     }
@@ -320,10 +325,14 @@ impl ActiveSegment {
         if self.torn {
             self.give_back(file).map_err(|error| WriteFailure { error, uncut: false })?;
         }
-        let Err(error) = file.write_both(pieces, self.size) else { return Ok(()) };
+        file.write_pieces(&pieces, self.size).map_err(|error| self.cut_failed_write(file, error))
+    }
+
+    /// Removes the bytes that a write has left behind the end.
+    pub(crate) fn cut_failed_write(&mut self, file: &dyn DiskFile, error: DiskError) -> WriteFailure {
         self.torn = true;
         let uncut = self.give_back(file).is_err() && !matches!(error, DiskError::OutOfSpace { .. });
-        Err(WriteFailure { error, uncut })
+        WriteFailure { error, uncut }
     }
 
     /// Continues with an open file. The bytes behind `size` do not belong to this segment.

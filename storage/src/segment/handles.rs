@@ -11,7 +11,7 @@ use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 
 /// A sealed segment opened for reading, with its index.
 pub(crate) struct SegmentReader {
-    pub(crate) file: Box<dyn DiskFile>,
+    pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) index: SparseIndex,
 }
 
@@ -51,7 +51,7 @@ impl ReadHandles {
         if self.slots.len() >= self.slots_max {
             self.evict();
         }
-        let reader = Arc::new(SegmentReader { file, index });
+        let reader = Arc::new(SegmentReader { file: file.into(), index });
         let slot = Slot { reader: Arc::clone(&reader), used: self.uses };
         self.slots.insert((partition, base_offset), slot);
         Ok(reader)

@@ -50,7 +50,7 @@ impl ColdReads {
             let bytes = saturate::<u64>(bytes);
             partitions
                 .logs
-                .with(partition, cx, |log, env| log.cold_read(env, from, bytes))
+                .reading(partition, cx, |log, env| log.cold_read(env, from, bytes))
                 .flatten()
                 .map(Source::Log)
         };

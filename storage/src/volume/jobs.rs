@@ -63,6 +63,8 @@ macro_rules! kinds {
 }
 
 kinds! {
+    /// Writes large batches of producers.
+    Write = "writes",
     /// Makes records durable whose acknowledgements wait.
     Flush = "flushes",
     /// Makes records and checkpoints durable.
@@ -86,7 +88,11 @@ kinds! {
 impl JobKind {
     /// Number of jobs of this kind that may run side by side.
     pub fn lanes(self) -> usize {
-        if self == Self::Flush { super::flush::LANES } else { 1 }
+        match self {
+            Self::Write => super::logs::writes::LANES,
+            Self::Flush => super::flush::LANES,
+            _ => 1,
+        }
     }
 }
 

@@ -62,6 +62,7 @@ pub use identity::{VolumeIdentity, begun_volume, change_cluster, is_migrated, re
 pub use jobs::{Finished, Job, JobDone, JobKind, Progress};
 pub use logs::changes::LogChange;
 pub use logs::page_cache::Backlog;
+pub use logs::writes::QueuedResult;
 pub use open::{LOCK_FILE, RebuildError, replace_volume};
 pub use registrations::RunNonce;
 pub use report::{
@@ -75,7 +76,7 @@ pub use watchlist::{Watchlist, pause_between_walks};
 
 use crate::fs::{DiskError, LockGuard};
 use context::{Context, LevelRequest};
-use logs::{Logs, give_back, markers, pool, repair, syncs};
+use logs::{Logs, give_back, markers, pool, repair, syncs, writes};
 use partitions::Partitions;
 
 /// A data directory in use. It can move to another thread but can't be shared: one worker owns it.
@@ -163,6 +164,7 @@ impl Volume {
     pub fn take_jobs(&mut self) -> Vec<Job> {
         self.call(|Self { give_back, flushes, page_cache, partitions, cx, .. }| {
             give_back.go_on(&mut partitions.logs, cx);
+            writes::begin(&mut partitions.logs, cx);
             flushes.begin(partitions, cx);
             page_cache.begin_write_back(&mut partitions.logs, cx);
         });

@@ -185,6 +185,7 @@ impl Volume {
         now: Duration,
         wall_ms: impl Into<Option<u64>>,
     ) -> Result<OpenReport, RebuildError> {
+        self.finish_queues();
         let Context { disk, settings, time, space, run, events, .. } = &mut self.cx;
         assert_eq!(space.level(), DiskLevel::Failed, "only a failed volume is rebuilt");
         time.set_now(now);
@@ -198,6 +199,7 @@ impl Volume {
         let (mut fresh, report) =
             Self::open_locked(locked, settings.clone(), space.totals(), now, wall_ms.into())?;
         fresh.cx.events.splice(..0, events.drain(..));
+        fresh.partitions.logs.writes.results = std::mem::take(&mut self.partitions.logs.writes.results);
         *self = fresh;
         Ok(report)
     }

@@ -12,7 +12,7 @@ use super::stores::OffsetStores;
 use super::unread::Unread;
 use super::{DamagedRange, LogChange, VolumeEvent};
 use crate::fs::DiskError;
-use crate::log::{AppendError, LogJob, LogSettings, LogView, ReadError, TrimmedBy};
+use crate::log::{AppendError, BatchesOrRange, LogJob, LogSettings, LogView, ReadError, TrimmedBy};
 
 pub(crate) struct Partitions {
     pub(crate) logs: Logs,
@@ -85,6 +85,7 @@ impl Partitions {
 
     pub(crate) fn take_back(&mut self, partition: &PartitionId, cx: &mut Context) {
         self.stores.take_back(partition, cx);
+        logs::writes::finish(&mut self.logs, partition, cx);
         logs::exclusive::take_back(&mut self.logs, partition, cx);
     }
 
@@ -127,8 +128,25 @@ impl Partitions {
     ) -> Result<Bytes, ReadError> {
         let found = match self.stores.for_change(partition, cx) {
             Some(store) => Some(store.read(from, limit, max_bytes)),
-            None => self.logs.with(partition, cx, |log, env| log.reader().read(env, from, limit, max_bytes)),
+            None => {
+                self.logs.reading(partition, cx, |log, env| log.reader().read(env, from, limit, max_bytes))
+            }
         };
+        reported_read(partition, found, cx)
+    }
+
+    pub(crate) fn read_or_range(
+        &mut self,
+        partition: &PartitionId,
+        wanted: (Offset, Offset, usize),
+        cx: &mut Context,
+    ) -> Result<BatchesOrRange, ReadError> {
+        if self.stores.contains(partition) {
+            return self.read(partition, wanted, cx).map(BatchesOrRange::Batches);
+        }
+        let bytes_min = 4 * cx.settings.small_batch_bytes;
+        let found =
+            self.logs.reading(partition, cx, |log, env| log.reader().read_or_range(env, wanted, bytes_min));
         reported_read(partition, found, cx)
     }
 
@@ -138,7 +156,7 @@ impl Partitions {
         timestamp_ms: i64,
         cx: &mut Context,
     ) -> Result<Option<Offset>, ReadError> {
-        let found = self.logs.with(partition, cx, |log, env| log.reader().offset_at(env, timestamp_ms));
+        let found = self.logs.reading(partition, cx, |log, env| log.reader().offset_at(env, timestamp_ms));
         reported_read(partition, found, cx)
     }
 
@@ -153,7 +171,7 @@ impl Partitions {
     pub(crate) fn begin_flush(&mut self, partition: &PartitionId, cx: &mut Context) -> Option<LogJob> {
         match self.stores.get(partition) {
             Some(store) => store.begin_flush(cx.disk.as_ref()),
-            None => self.logs.with(partition, cx, |log, env| log.begin_flush(env)).flatten(),
+            None => self.logs.beside_writes(partition, cx, |log, env| log.begin_flush(env)).flatten(),
         }
     }
 

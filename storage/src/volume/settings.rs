@@ -44,6 +44,8 @@ pub struct VolumeSettings {
     pub open_logs_max: usize,
     /// Number of open files for reading sealed segments. Default 128, which the volumes share likewise.
     pub read_handles_max: usize,
+    /// The owner of the volume writes smaller batches itself, and does reads of less than four times this size. Default 8 KiB.
+    pub small_batch_bytes: usize,
     /// Memory for the idempotent producers of all logs, in units of [`PRODUCER_MEMORY_BYTES`](crate::log::PRODUCER_MEMORY_BYTES).
     /// Default 400,000, which the volumes share likewise.
     pub producers_max: usize,
@@ -53,6 +55,9 @@ pub struct VolumeSettings {
 }
 
 impl VolumeSettings {
+    /// The default of `small_batch_bytes`.
+    pub const SMALL_BATCH_BYTES: usize = 8 << 10;
+
     /// Defaults for everything but the identities.
     pub fn new(cluster_id: ClusterId, spu_id: SpuId, new_volume_id: VolumeId) -> Self {
         Self {
@@ -68,6 +73,7 @@ impl VolumeSettings {
             dirty_bytes_max: 64 << 20,
             open_logs_max: 256,
             read_handles_max: 128,
+            small_batch_bytes: Self::SMALL_BATCH_BYTES,
             producers_max: 400_000,
             key_map_bytes_max: 96 << 20,
         }

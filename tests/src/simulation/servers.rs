@@ -215,6 +215,10 @@ async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::
         controllers: controllers(),
         ..SpuSettings::default()
     };
+    // Few batches here are large enough for other threads to copy them. So one node counts all of them as large.
+    if (seed % 3) + 1 == u64::from(n) {
+        settings.small_batch_bytes = 0;
+    }
     if told.borrow().plan.clocked {
         settings.retention_check_interval = RETENTION_CHECKS;
     }

@@ -7,13 +7,14 @@ mod actions;
 mod cleanings_seen;
 mod content;
 pub(crate) mod control;
+pub(crate) mod fetch;
 pub(crate) mod follower_session;
 pub(crate) mod led;
 pub(crate) mod lowering;
 mod move_rate;
 pub(crate) mod offsets;
 pub(crate) mod orders;
-mod produce;
+pub(crate) mod produce;
 mod queues;
 pub(crate) mod quotas;
 mod readiness;
@@ -36,7 +37,7 @@ use plimsoll_proto::batch::TopicRules;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::numbers::{millis, saturate};
+use plimsoll_proto::numbers::millis;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -55,10 +56,7 @@ use super::messages::view::VolumeView;
 use super::messages::work::{Deletion, Work};
 use super::meter::timeline::Timeline;
 use super::refusal;
-use super::request::{
-    ControlRequest, FetchFrom, FetchJob, Fetched, ListOffsetsJob, ProduceJob, ProduceResult,
-};
-use super::shared::memory::SHRUNK_BYTES;
+use super::request::{ControlRequest, ListOffsetsJob, ProduceJob, ProduceResult};
 use super::shared::missing::MissingVolume;
 use super::shared::{Routes, Shared};
 
@@ -217,81 +215,20 @@ impl NodeHandle {
         &self,
         job: ProduceJob,
     ) -> (oneshot::Receiver<ProduceResult>, Option<impl Future<Output = ()> + use<>>) {
-        Intake { node: self }.begin_produce(job).await
+        let mut intake = self.intake();
+        let begun = intake.put(job);
+        intake.send().await;
+        begun
+    }
+
+    /// For a request with several batches.
+    pub fn intake(&self) -> Intake<'_> {
+        Intake::new(self)
     }
 
     /// Counts a produce request that a session refused without asking the node.
     pub fn refused_produce(&self, refused: &ErrorDetail) {
         self.shared().meter.produce_refused.count(refused);
-    }
-
-    /// Reads committed records. If there are none, waits up to `wait_max` for the first one. Records in the
-    /// object store count as none until they are [downloaded](Fetched::awaits_download), and so do records that wait for
-    /// memory. The batches hold their memory until they are dropped. Cancel safe.
-    ///
-    /// # Errors
-    /// [`ErrorDetail`]; the session ends the stream with it.
-    pub async fn fetch(&self, job: FetchJob) -> Result<Fetched, ErrorDetail> {
-        self.peek(job).await.inspect(|fetched| self.count_fetched(&job, fetched))
-    }
-
-    /// As [`NodeHandle::fetch`], but the records do not count as traffic to consumers. A caller that sends some of them
-    /// on counts these with [`NodeHandle::count_fetched`].
-    ///
-    /// # Errors
-    /// As [`NodeHandle::fetch`].
-    pub async fn peek(&self, job: FetchJob) -> Result<Fetched, ErrorDetail> {
-        self.read(job).await.inspect_err(|refused| self.shared().meter.fetch_refused.count(refused))
-    }
-
-    /// Counts the result of a read as traffic to consumers.
-    pub fn count_fetched(&self, job: &FetchJob, fetched: &Fetched) {
-        self.count_sent(job.partition, fetched.batches.len(), fetched.records_from(job.from));
-    }
-
-    /// Counts bytes and records as traffic to consumers.
-    pub(crate) fn count_sent(&self, partition: PartitionId, bytes: usize, records: u64) {
-        if bytes > 0 {
-            let bytes = saturate::<u64>(bytes);
-            self.shared().meter.topics.gave(partition.topic_id, bytes, records);
-        }
-    }
-
-    async fn read(&self, job: FetchJob) -> Result<Fetched, ErrorDetail> {
-        let deadline = self.clock().now() + job.wait_max;
-        let fetched = self.read_once(job, false, deadline).await?;
-        if fetched.lacking_bytes == 0 || job.wait_max.is_zero() {
-            return Ok(fetched);
-        }
-        let left = deadline.saturating_sub(self.clock().now());
-        let memory = Box::pin(self.clock().timeout(left, self.memory().answers.take(fetched.lacking_bytes)));
-        let Ok(_admitted) = memory.await else { return Ok(fetched) };
-        let from =
-            if job.from == FetchFrom::Latest { FetchFrom::Offset(fetched.next_offset) } else { job.from };
-        let shrunk = FetchJob { from, bytes_max: job.bytes_max.min(SHRUNK_BYTES), ..job };
-        Box::pin(self.read_once(shrunk, true, deadline)).await
-    }
-
-    async fn read_once(
-        &self,
-        job: FetchJob,
-        is_admitted: bool,
-        deadline: Duration,
-    ) -> Result<Fetched, ErrorDetail> {
-        let worker = self.worker_of(&job.partition)?;
-        let (reply, answer) = oneshot::channel();
-        let work = Work::Fetch { job, is_admitted, deadline, reply };
-        let fetched = self.ask(worker, work, answer, job.wait_max).await??;
-        if fetched.lacking_bytes > 0 || !fetched.awaits_download(job.read_committed) {
-            return Ok(fetched);
-        }
-        let downloaded = Box::pin(self.remote().complete(job, fetched.clone(), deadline)).await?;
-        let answers = &self.memory().answers;
-        let bytes = downloaded.batches.len();
-        if !is_admitted && answers.try_take(bytes).is_none() {
-            return Ok(Fetched { lacking_bytes: bytes, ..fetched });
-        }
-        Ok(Fetched { batches: answers.hold(downloaded.batches), ..downloaded })
     }
 
     /// Returns the ends of a partition. Cancel safe.

@@ -6,7 +6,7 @@ use plimsoll_host::memory::MemoryLevel;
 use plimsoll_proto::mirror::is_mirrored;
 use plimsoll_proto::numbers::millis;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::{NodeHandle, STUCK};
 use crate::runtime::messages::WorkerHandle;
@@ -18,17 +18,46 @@ use crate::runtime::shared::{Routes, Shared};
 
 /// Longest time for which [`NodeHandle::produce`] waits because the volume slows producers down.
 const HOLD_MAX: Duration = Duration::from_millis(1500);
+/// A request with more bytes goes to the workers in several messages, so that they need not wait for all its checks.
+const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// Queues batches, or refuses them at once.
-#[derive(Clone, Copy)]
-pub(crate) struct Intake<'a> {
-    pub(super) node: &'a NodeHandle,
+/// Takes the batches of one request to their workers, in one message for each. Batches that are not [sent](Self::send) are dropped.
+pub struct Intake<'a> {
+    node: &'a NodeHandle,
+    messages: Vec<(&'a WorkerHandle, Vec<QueuedProduce>)>,
+    bytes: u64,
 }
 
-impl Intake<'_> {
-    /// See [`NodeHandle::begin_produce`].
-    pub(crate) async fn begin_produce(
-        self,
+impl<'a> Intake<'a> {
+    pub(super) fn new(node: &'a NodeHandle) -> Self {
+        Self { node, messages: Vec::new(), bytes: 0 }
+    }
+
+    /// As [`NodeHandle::produce`], but the batch may stay here until [`Self::send`].
+    pub async fn add(&mut self, job: ProduceJob) -> oneshot::Receiver<ProduceResult> {
+        let (answer, delay) = self.put(job);
+        if delay.is_some() || self.bytes >= MESSAGE_BYTES_MAX {
+            self.send().await;
+        }
+        if let Some(delay) = delay {
+            delay.await;
+        }
+        answer
+    }
+
+    /// Returns when each batch has its place in the order of appends.
+    pub async fn send(&mut self) {
+        self.bytes = 0;
+        while let Some((worker, message)) = self.messages.pop() {
+            if let Err(refused) = worker.produce.try_send(message) {
+                Box::pin(self.send_later(worker, refused.into_inner())).await;
+            }
+        }
+    }
+
+    /// Returns the answer, and the delay if the volume slows producers down.
+    pub(super) fn put(
+        &mut self,
         job: ProduceJob,
     ) -> (oneshot::Receiver<ProduceResult>, Option<impl Future<Output = ()> + use<>>) {
         let (reply, answer) = oneshot::channel();
@@ -39,9 +68,9 @@ impl Intake<'_> {
             .route(&routes, &job.partition)
             .map(|worker| (worker, self.enter(&routes, worker, &job)));
         match opened {
-            Ok((worker, Ok(()))) => let_in = self.queue(worker, job, None, reply).await,
+            Ok((worker, Ok(()))) => let_in = self.queue(worker, job, None, reply),
             Ok((worker, Err(refused))) if self.may_be_repeated(worker, &job) => {
-                self.queue(worker, job, Some(refused), reply).await;
+                self.queue(worker, job, Some(refused), reply);
             }
             Ok((worker, Err(refused))) => {
                 worker.activity.meter().refused.count(&refused);
@@ -63,13 +92,18 @@ impl Intake<'_> {
 
     /// Returns whether a refused batch must still be queued, because it may be in the log already.
     /// NOT_WRITTEN would then be wrong, and only the volume can tell. A stuck volume is not asked.
-    fn may_be_repeated(self, worker: &WorkerHandle, job: &ProduceJob) -> bool {
+    fn may_be_repeated(&self, worker: &WorkerHandle, job: &ProduceJob) -> bool {
         job.batch.header().producer.is_some() && worker.activity.age(self.node.clock().now()) < STUCK
     }
 
     /// Refuses a batch without queueing it, if that is possible. So a client that retries without backoff
     /// costs only a lookup.
-    fn enter(self, routes: &Routes, worker: &WorkerHandle, job: &ProduceJob) -> Result<(), Box<ErrorDetail>> {
+    fn enter(
+        &self,
+        routes: &Routes,
+        worker: &WorkerHandle,
+        job: &ProduceJob,
+    ) -> Result<(), Box<ErrorDetail>> {
         if job.batch.mirrored().is_none() && is_mirrored(&routes.image, job.partition.topic_id) {
             let why =
                 "only its mirror writes to this topic; `plimsoll mirror promote` opens it for producers";
@@ -102,9 +136,9 @@ impl Intake<'_> {
     }
 
     /// If the volume slows producers down, the result tells when it has let the batch in.
-    async fn queue(
-        self,
-        worker: &WorkerHandle,
+    fn queue(
+        &mut self,
+        worker: &'a WorkerHandle,
         job: ProduceJob,
         refused: Option<Box<ErrorDetail>>,
         reply: oneshot::Sender<ProduceResult>,
@@ -121,6 +155,7 @@ impl Intake<'_> {
             drop(reply.send(ProduceResult::Error(detail)));
             return None;
         }
+        self.bytes += job.batch.size();
         let queued = QueuedProduce {
             deadline: now + job.timeout,
             asked_at: now,
@@ -130,48 +165,41 @@ impl Intake<'_> {
             reply,
             _expansion,
         };
-        let queued = match worker.produce.try_send(queued) {
-            Ok(()) => None,
-            Err(mpsc::error::TrySendError::Full(queued) | mpsc::error::TrySendError::Closed(queued)) => {
-                Some(queued)
-            }
-        };
-        if let Some(queued) = queued {
-            self.queue_later(worker, queued).await;
+        match self.messages.iter_mut().find(|(known, _)| std::ptr::eq(*known, worker)) {
+            Some((_, message)) => message.push(queued),
+            None => self.messages.push((worker, vec![queued])),
         }
         let_in
     }
 
     /// True if the session should send the batches of this partition one by one. Then few of them wait in the worker, and
     /// flow control holds the others back.
-    fn may_wait(self, job: &ProduceJob) -> bool {
+    fn may_wait(&self, job: &ProduceJob) -> bool {
         self.node.shared().waiting_room.has(job.partition.topic_id)
     }
 
     /// Waits for a place in the full queue, unless the volume is stuck.
-    async fn queue_later(self, worker: &WorkerHandle, mut queued: QueuedProduce) {
-        loop {
+    async fn send_later(&self, worker: &WorkerHandle, mut message: Vec<QueuedProduce>) {
+        let detail = loop {
             let age = worker.activity.age(self.node.clock().now());
             if age >= STUCK {
-                return drop(queued.reply.send(ProduceResult::Error(worker.place.stuck(age))));
+                break worker.place.stuck(age);
             }
             match self.node.clock().timeout(STUCK, worker.produce.reserve()).await {
-                Ok(Ok(permit)) => return permit.send(queued),
-                Ok(Err(_)) => {
-                    return drop(queued.reply.send(ProduceResult::Error(refusal::shutting_down())));
-                }
+                Ok(Ok(permit)) => return permit.send(message),
+                Ok(Err(_)) => break refusal::shutting_down(),
                 Err(_) => {}
             }
             let now = self.node.clock().now();
-            if queued.deadline <= now {
-                let detail = ErrorDetail::not_written(
-                    Reason::TimedOut,
-                    "the queue of the volume was full until the timeout",
-                );
-                return drop(queued.reply.send(ProduceResult::Error(detail)));
+            if message.iter().any(|queued| queued.deadline <= now) {
+                let why = "the queue of the volume was full until the timeout";
+                break ErrorDetail::not_written(Reason::TimedOut, why);
             }
-            // The batch was not in the queue yet, so the delay by the volume begins only now.
-            queued.asked_at = now;
+            // The batches were not in the queue yet, so the delay by the volume begins only now.
+            message.iter_mut().for_each(|queued| queued.asked_at = now);
+        };
+        for queued in message {
+            drop(queued.reply.send(ProduceResult::Error(detail.clone())));
         }
     }
 }

@@ -24,7 +24,7 @@ use super::refusal::VolumeLocation;
 pub(crate) struct WorkerHandle {
     pub(crate) id: VolumeId,
     pub(crate) place: VolumeLocation,
-    pub(crate) produce: mpsc::Sender<QueuedProduce>,
+    pub(crate) produce: mpsc::Sender<Vec<QueuedProduce>>,
     pub(crate) work: mpsc::Sender<Work>,
     pub(crate) view: watch::Receiver<Arc<VolumeView>>,
     pub(crate) activity: Activity,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::{self, ErrorDetail};
-use plimsoll_storage::log::KnownProducer;
+use plimsoll_storage::log::{KnownProducer, ReadRange};
 use plimsoll_storage::offsets::{Change, GroupOffsets, StoredTransactions};
 use plimsoll_storage::scrub::{NewIndexes, SegmentToScrub, Suspected};
 use plimsoll_storage::volume::JobDone;
@@ -44,17 +44,26 @@ pub(crate) struct QueuedProduce {
 pub(crate) enum Work {
     Fetch {
         job: FetchJob,
-        /// True if the caller has waited for the memory of the answer, and holds it.
-        is_admitted: bool,
+        copier: Copier,
         deadline: Duration,
-        reply: oneshot::Sender<Result<Fetched, v1::ErrorDetail>>,
+        reply: Reply<Found>,
+    },
+    /// Fetches from several partitions, without a wait. Those behind the first `bytes_max` tell only their ends.
+    Offer {
+        jobs: Vec<FetchJob>,
+        bytes_max: usize,
+        reply: oneshot::Sender<Vec<Offered>>,
     },
     ListOffsets {
         job: ListOffsetsJob,
         reply: oneshot::Sender<Result<v1::ListOffsetsResponse, v1::ErrorDetail>>,
     },
     /// Changes the partitions of whose changes a consumer is told.
-    Subscribe { watcher: Weak<Watcher>, added: Vec<PartitionId>, removed: Vec<PartitionId> },
+    Subscribe {
+        watcher: Weak<Watcher>,
+        added: Vec<PartitionId>,
+        removed: Vec<PartitionId>,
+    },
     /// Finds the end of the records of a leader epoch, if the log remembers it.
     EpochEnd {
         partition: PartitionId,
@@ -70,7 +79,11 @@ pub(crate) enum Work {
     /// Ends a transaction in a partition that this node leads.
     Marker(MarkerWork),
     /// Asks for the producers of a partition. This node must lead it, unless any replica may answer.
-    Producers { partition: PartitionId, any_replica: bool, reply: Reply<Vec<KnownProducer>> },
+    Producers {
+        partition: PartitionId,
+        any_replica: bool,
+        reply: Reply<Vec<KnownProducer>>,
+    },
     /// A follower fetches from replicas that this node leads.
     Replicate(ReplicateWork),
     /// A controller is about to move leaderships of this volume.
@@ -83,7 +96,10 @@ pub(crate) enum Work {
         reply: oneshot::Sender<Vec<v1::ReplicaPosition>>,
     },
     /// Asks for the state of one replica. The answer is `None` if the volume does not hold it.
-    ReplicaState { partition: PartitionId, reply: oneshot::Sender<Option<v1::StandingResponse>> },
+    ReplicaState {
+        partition: PartitionId,
+        reply: oneshot::Sender<Option<v1::StandingResponse>>,
+    },
     /// Brings the answers of `leader` to the positions `asked`.
     Replicated {
         leader: SpuId,
@@ -92,9 +108,15 @@ pub(crate) enum Work {
         reply: oneshot::Sender<()>,
     },
     /// Asks for records that a replica lacks, and for the nodes that may have them.
-    Lacking { reply: oneshot::Sender<Option<Lacking>> },
+    Lacking {
+        reply: oneshot::Sender<Option<Lacking>>,
+    },
     /// Brings the answer of the other copies.
-    RepairAnswer { lacking: Lacking, found: RepairAnswer, reply: oneshot::Sender<()> },
+    RepairAnswer {
+        lacking: Lacking,
+        found: RepairAnswer,
+        reply: oneshot::Sender<()>,
+    },
     /// Another copy lacks records that this one may have.
     ReadCopy {
         partition: PartitionId,
@@ -105,7 +127,10 @@ pub(crate) enum Work {
     /// A question or finding of the scrub.
     Scrub(ScrubRequest),
     /// Asks for the state of a led partition, for its next upload.
-    UploadState { partition: PartitionId, reply: oneshot::Sender<Option<plimsoll_tier::Local>> },
+    UploadState {
+        partition: PartitionId,
+        reply: oneshot::Sender<Option<plimsoll_tier::Local>>,
+    },
     /// Reads records of a led partition for their upload.
     ReadUpload {
         partition: PartitionId,
@@ -122,13 +147,22 @@ pub(crate) enum Work {
     /// An order of an operator.
     Order(Order),
     /// The node is about to ask for a registration.
-    RunAnnounced { nonce: plimsoll_storage::volume::RunNonce, reply: oneshot::Sender<()> },
+    RunAnnounced {
+        nonce: plimsoll_storage::volume::RunNonce,
+        reply: oneshot::Sender<()>,
+    },
     /// Replies when the directory has stored the registration.
-    RunStored { reply: oneshot::Sender<()> },
+    RunStored {
+        reply: oneshot::Sender<()>,
+    },
     /// The node is about to tell the controllers how much its logs hold.
-    Report { reply: oneshot::Sender<()> },
+    Report {
+        reply: oneshot::Sender<()>,
+    },
     /// The registration was accepted. If `is_old` is true, the directory is an older copy of itself.
-    RunAccepted { nonce: plimsoll_storage::volume::RunNonce },
+    RunAccepted {
+        nonce: plimsoll_storage::volume::RunNonce,
+    },
     /// Changes an offset store that this node leads. Acknowledged like a produce with acks=all.
     StoreOffsets(StoreOffsets),
     /// Reads an offset store that this node leads. A second answer comes when everything in it is committed.
@@ -136,7 +170,44 @@ pub(crate) enum Work {
     /// The result of a job of the volume.
     JobDone(Box<JobDone>),
     /// The worker syncs, marks the stop as clean, and ends.
-    Stop { reply: oneshot::Sender<()> },
+    Stop {
+        reply: oneshot::Sender<()>,
+    },
+}
+
+/// The thread that copies the records of a fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Copier {
+    /// That of the caller, unless the read is small.
+    Caller,
+    Worker,
+    /// The caller has waited for the memory of the answer, and holds it.
+    WorkerWithMemory,
+}
+
+/// The answer of a worker to a fetch.
+#[derive(Debug)]
+pub(crate) struct Found {
+    pub(crate) fetched: Fetched,
+    /// If this is set, `fetched` still lacks the records.
+    pub(crate) range: Option<Box<ReadRange>>,
+}
+
+impl From<Fetched> for Found {
+    fn from(fetched: Fetched) -> Self {
+        Self { fetched, range: None }
+    }
+}
+
+/// The answer for one partition of [`Work::Offer`].
+#[derive(Debug)]
+pub(crate) enum Offered {
+    Found(Found),
+    Refused(Box<ErrorDetail>),
+    /// It has records, but they find no room.
+    Ends(Fetched),
+    /// It waits for a job. Ask again with [`Work::Fetch`].
+    Later,
 }
 
 /// State of a client's order to delete records.

@@ -10,6 +10,7 @@ mod handover;
 mod idle;
 mod jobs;
 mod kept;
+mod large;
 mod late;
 mod lone_leader;
 mod many_partitions;

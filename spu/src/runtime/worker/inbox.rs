@@ -1,5 +1,6 @@
 //! The sources of a worker's work, and the wait for them.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::runtime::shared::Routes;
 
 /// The receiving ends of a worker.
 pub(crate) struct Inbox {
-    pub(crate) produce: mpsc::Receiver<QueuedProduce>,
+    pub(crate) produce: ProduceQueue,
     pub(crate) work: mpsc::Receiver<Work>,
     pub(crate) routes: watch::Receiver<Arc<Routes>>,
     pub(crate) samples: watch::Receiver<Option<SampleSeen>>,
@@ -25,9 +26,55 @@ pub(crate) struct Inbox {
     pub(crate) busy_poll: Option<BusyPoll>,
 }
 
+/// The batches of producers. Each message has those of one request.
+pub(crate) struct ProduceQueue {
+    messages: mpsc::Receiver<Vec<QueuedProduce>>,
+    /// The batches of the messages that are opened.
+    opened: VecDeque<QueuedProduce>,
+}
+
+impl ProduceQueue {
+    pub(crate) fn new(messages: mpsc::Receiver<Vec<QueuedProduce>>) -> Self {
+        Self { messages, opened: VecDeque::new() }
+    }
+
+    /// Opens messages until they hold this many batches.
+    pub(crate) fn open(&mut self, batches: usize) {
+        while self.opened.len() < batches
+            && let Ok(message) = self.messages.try_recv()
+        {
+            self.opened.extend(message);
+        }
+    }
+
+    /// The next batch of the opened messages.
+    pub(crate) fn pop(&mut self) -> Option<QueuedProduce> {
+        self.opened.pop_front()
+    }
+
+    /// Takes no more messages, and returns all batches.
+    pub(crate) fn close(&mut self) -> VecDeque<QueuedProduce> {
+        self.messages.close();
+        self.open(usize::MAX);
+        std::mem::take(&mut self.opened)
+    }
+
+    /// Waits for a batch. `None` if no more can come. Cancel safe.
+    async fn ready(&mut self) -> Option<()> {
+        if self.opened.is_empty() {
+            self.opened.extend(self.messages.recv().await?);
+        }
+        Some(())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.opened.is_empty() && self.messages.is_empty()
+    }
+}
+
 /// Event that woke the worker.
 pub(crate) enum Wake {
-    Produce(QueuedProduce),
+    Produce,
     Work(Work),
     Routes,
     Sample,
@@ -56,7 +103,7 @@ impl Inbox {
         };
         let wake = tokio::select! {
             work = self.work.recv() => work.map_or(Wake::Abandoned, Wake::Work),
-            Some(queued) = self.produce.recv(), if takes_produce => Wake::Produce(queued),
+            Some(()) = self.produce.ready(), if takes_produce => Wake::Produce,
             Ok(()) = self.routes.changed() => Wake::Routes,
             Ok(()) = self.samples.changed() => Wake::Sample,
             Some(answer) = leaders.next_answer() => Wake::Proposal(answer),
@@ -65,8 +112,7 @@ impl Inbox {
         };
         if let Some(poll) = &mut self.busy_poll {
             let is_flush = |work: &Work| matches!(work, Work::JobDone(done) if done.kind() == JobKind::Flush);
-            let earns =
-                matches!(&wake, Wake::Produce(_)) || matches!(&wake, Wake::Work(work) if is_flush(work));
+            let earns = matches!(&wake, Wake::Produce) || matches!(&wake, Wake::Work(work) if is_flush(work));
             poll.waited(clock.now().saturating_sub(began), earns);
         }
         wake

@@ -69,7 +69,7 @@ use self::reconcile::{Reconcile, Retry};
 use self::records::acks::{Acknowledger, settle, settle_dirty, step_down};
 use self::records::appends::Appends;
 use self::records::offsets::{Offsets, on_read_offsets};
-use self::records::reads::{Reads, delete_records, list_offsets};
+use self::records::reads::{Reads, delete_records, list_offsets, offer};
 use self::records::transactions::producers;
 use self::records::uploads::{self, Uploads};
 use self::refill::Refill;
@@ -174,7 +174,8 @@ impl Worker {
     fn turn(&mut self, wake: Wake) -> Option<oneshot::Sender<()>> {
         // The sender of a request may know new metadata, so that comes first. Later requests wait for the next turn: with
         // many replicas, the metadata may change faster than the worker can apply it.
-        let (works, produces) = (self.inbox.work.len(), self.inbox.produce.len());
+        let works = self.inbox.work.len();
+        self.inbox.produce.open(PRODUCES_A_TURN);
         if matches!(wake, Wake::Routes) || self.inbox.routes.has_changed().unwrap_or(false) {
             self.follow_routes();
         }
@@ -184,11 +185,11 @@ impl Worker {
             stop = stop.or(self.take_work(work));
         }
         self.appends.release_held(&mut self.logs, &mut self.accounts, &mut self.acks);
-        for _ in 0..produces.min(PRODUCES_A_TURN) {
+        for _ in 0..PRODUCES_A_TURN {
             if !self.appends.takes_more(&self.logs, self.logs.now()) {
                 break;
             }
-            let Ok(queued) = self.inbox.produce.try_recv() else { break };
+            let Some(queued) = self.inbox.produce.pop() else { break };
             self.appends.on_produce(&mut self.logs, &mut self.accounts, &mut self.acks, queued);
         }
         self.end_turn();
@@ -197,9 +198,6 @@ impl Worker {
 
     fn on_wake(&mut self, wake: Wake) -> Option<oneshot::Sender<()>> {
         match wake {
-            Wake::Produce(queued) => {
-                self.appends.on_produce(&mut self.logs, &mut self.accounts, &mut self.acks, queued)
-            }
             Wake::Work(work) => return self.take_work(work),
             Wake::Sample => self.take_sample(),
             Wake::Proposal(answer) => {
@@ -207,7 +205,7 @@ impl Worker {
                 on_proposal(self.logs.split().2, answer, now);
             }
             Wake::Verified(answer) => self.appends.on_verified(&self.logs, *answer),
-            Wake::Routes | Wake::Time | Wake::Abandoned => {}
+            Wake::Produce | Wake::Routes | Wake::Time | Wake::Abandoned => {}
         }
         None
     }
@@ -224,9 +222,10 @@ impl Worker {
         let Self { logs, accounts, acks, reads, offsets, repairs, copied, refills, .. } = self;
         // Sending fails if the caller no longer waits.
         match self.postponed.admit(logs, work)? {
-            Work::Fetch { job, is_admitted, deadline, reply } => {
-                reads.on_fetch(logs, job, is_admitted, deadline, reply)
+            Work::Fetch { job, copier, deadline, reply } => {
+                reads.on_fetch(logs, job, copier, deadline, reply)
             }
+            Work::Offer { jobs, bytes_max, reply } => drop(reply.send(offer(logs, &jobs, bytes_max))),
             Work::Subscribe { watcher, added, removed } => {
                 removed.into_iter().for_each(|partition| reads.subscribers.remove(partition, &watcher));
                 added.into_iter().for_each(|partition| reads.subscribers.add(logs, partition, &watcher));
@@ -319,6 +318,10 @@ impl Worker {
         if self.disk.misses_sample(self.logs.now()) && self.inbox.samples.has_changed().unwrap_or(false) {
             self.take_sample();
         }
+        if self.handovers.are_announced() {
+            self.finish_writes();
+        }
+        self.appends.on_written(&mut self.logs, &mut self.accounts, &mut self.acks);
         let now = self.logs.now();
         self.finish_jobs();
         for work in self.postponed.take_all() {
@@ -346,8 +349,8 @@ impl Worker {
         }
         let (context, volume, _) = self.logs.split();
         if !self.jobs.are_stuck(context.clock.now()) {
-            // A sync for which producers wait is part of their path, on whichever thread it runs.
-            context.activity.mark(volume.flushes_since().unwrap_or_else(|| context.clock.now()));
+            // A write or a sync for which producers wait is part of their path, on whichever thread it runs.
+            context.activity.mark(volume.acks_wait_since().unwrap_or_else(|| context.clock.now()));
         }
     }
 
@@ -382,6 +385,12 @@ impl Worker {
         for (store, _) in self.logs.volume().offsets_rooms() {
             self.reads.subscribers.tell(&self.logs, store);
         }
+    }
+
+    /// Must be called before a leader gives way, because the end of its log must be known then.
+    fn finish_writes(&mut self) {
+        self.logs.volume_mut().finish_queues();
+        self.appends.on_written(&mut self.logs, &mut self.accounts, &mut self.acks);
     }
 
     /// Goes on with the requests that waited for jobs.
@@ -485,6 +494,7 @@ impl Worker {
     }
 
     fn reconcile_with(&mut self, work: impl FnOnce(Reconcile<'_>, &MetadataImage)) {
+        self.finish_writes();
         let Self { logs, accounts, copied, refills, shortened, reads, repairs, shares, retry, image, .. } =
             self;
         if image.version.0 > 0 && !self.rebuilding.awaits_registration(logs.context().incarnation()) {
@@ -536,6 +546,7 @@ impl Worker {
     }
 
     fn step_down_all(&mut self, why: &v1::ErrorDetail) {
+        self.finish_writes();
         let partitions: Vec<PartitionId> = self.logs.replicas().keys().copied().collect();
         for partition in partitions {
             step_down(&mut self.logs, &mut self.reads, &partition, why);
@@ -546,8 +557,7 @@ impl Worker {
     fn stop(mut self) {
         let why = refusal::shutting_down();
         self.offsets.refuse_held(&why);
-        self.inbox.produce.close();
-        let queued = std::iter::from_fn(|| self.inbox.produce.try_recv().ok());
+        let queued = self.inbox.produce.close();
         for queued in self.appends.take_held().into_iter().chain(queued) {
             self.appends.refuse(&mut self.logs, &mut self.accounts, &mut self.acks, queued, why.clone());
         }

@@ -21,7 +21,7 @@ use super::disk::rebuild::Rebuilding;
 use super::disk::samples::sample_space;
 use super::disk::shortage;
 use super::disk::watch::DiskWatch;
-use super::inbox::Inbox;
+use super::inbox::{Inbox, ProduceQueue};
 use super::jobs::BackgroundJobs;
 use super::logs::LocalLogs;
 use super::logs::context::Context;
@@ -143,7 +143,7 @@ impl Start {
         let place = VolumeLocation { spu: shared.spu, volume: volume.id(), path: disk.label() };
         let migration_target = host.tasks.migration_target();
         let inbox = Inbox {
-            produce: produce_queue,
+            produce: ProduceQueue::new(produce_queue),
             work: work_queue,
             routes: shared.routes.subscribe(),
             samples: samples_seen,

@@ -9,6 +9,7 @@
 pub(super) mod cold;
 mod directory;
 mod held;
+pub(super) mod range;
 pub(super) mod read;
 pub(super) mod refill;
 pub(super) mod replace;
@@ -46,7 +47,7 @@ pub(crate) struct Segments {
     /// Bytes that the active segment keeps allocated for markers. `None` if the log has had no transaction lately.
     held: Option<u64>,
     sums: Sums,
-    hints: read::Hints,
+    hints: range::Hints,
     cuts: Cuts,
 }
 
@@ -68,7 +69,7 @@ impl Segments {
         must_roll: bool,
     ) -> Self {
         let (dir, sums, hints, cuts) =
-            (Directory::new(dir), Sums::default(), read::Hints::default(), Cuts::default());
+            (Directory::new(dir), Sums::default(), range::Hints::default(), Cuts::default());
         let mut segments = Self {
             id,
             dir,

@@ -9,38 +9,13 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset};
 use plimsoll_proto::numbers::saturate;
 
 use super::Segments;
+use super::range::{BatchesOrRange, ReadRange, Span};
 use crate::fs::{DiskError, DiskFile, OpenMode};
 use crate::log::{Env, Hole, Holes, ReadError};
 use crate::segment::{
     ActiveSegment, Anchors, Expect, FileKind, IndexFile, IndexKind, SealedSegment, SegmentReader,
     SparseIndex, WalkEnd, WalkedBatch, find_next, path_of, verify_from, walk_headers,
 };
-
-/// Each read takes at least this many bytes from the disk, so that a header is never cut.
-const BUFFER_BYTES_MIN: usize = 4 * 1024;
-const HINTS: usize = 4;
-
-/// The places where the last reads ended. Followers and tailing consumers continue there without a lookup.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Hints {
-    ends: [Option<Expect>; HINTS],
-    next: usize,
-}
-
-impl Hints {
-    pub(crate) fn clear(&mut self) {
-        *self = Self::default();
-    }
-
-    fn take(&mut self, offset: Offset) -> Option<Expect> {
-        self.ends.iter_mut().find(|end| end.is_some_and(|e| e.offset == offset))?.take()
-    }
-
-    fn put(&mut self, end: Expect) {
-        self.ends[self.next] = Some(end);
-        self.next = (self.next + 1) % HINTS;
-    }
-}
 
 impl From<Hole> for ReadError {
     fn from(Hole { from, to, lost, .. }: Hole) -> Self {
@@ -54,11 +29,15 @@ enum Source {
 }
 
 impl Source {
-    fn file(&self) -> &dyn DiskFile {
+    fn shared(&self) -> &Arc<dyn DiskFile> {
         match self {
-            Self::Active(file) => &**file,
-            Self::Sealed(reader) => &*reader.file,
+            Self::Active(file) => file,
+            Self::Sealed(reader) => &reader.file,
         }
+    }
+
+    fn file(&self) -> &dyn DiskFile {
+        &**self.shared()
     }
 }
 
@@ -120,6 +99,48 @@ impl<'a> Reader<'a> {
         limit: Offset,
         max_bytes: usize,
     ) -> Result<Bytes, ReadError> {
+        let Some((target, span)) = self.span(env, from, limit, max_bytes)? else { return Ok(Bytes::new()) };
+        self.copy(env, &target, &span)
+    }
+
+    /// As [`Self::read`], but leaves `range_bytes_min` or more to another thread, if the filesystem can read without waiting.
+    pub(crate) fn read_or_range(
+        &mut self,
+        env: &mut Env<'_>,
+        (from, limit, max_bytes): (Offset, Offset, usize),
+        range_bytes_min: usize,
+    ) -> Result<BatchesOrRange, ReadError> {
+        let Some((target, span)) = self.span(env, from, limit, max_bytes)? else {
+            return Ok(BatchesOrRange::Batches(Bytes::new()));
+        };
+        if span.left.min(max_bytes) < range_bytes_min || !target.source.file().can_read_cached() {
+            return self.copy(env, &target, &span).map(BatchesOrRange::Batches);
+        }
+        let range = ReadRange::new(target.source.shared(), span, &self.segments.hints, env.buffers);
+        Ok(BatchesOrRange::Range(Box::new(range)))
+    }
+
+    fn copy(&mut self, env: &Env<'_>, target: &Target, span: &Span) -> Result<Bytes, ReadError> {
+        let read = |bytes| {
+            let mut buffer = env.buffers.take_initialized(bytes);
+            let have = target.source.file().read_at(&mut buffer[..bytes], span.start.position);
+            have.map(|have| (buffer, have))
+        };
+        let Some((batches, end)) = span.read(env.buffers, read)? else {
+            return Err(self.damage(target, span.start)?);
+        };
+        self.segments.hints.note(span, end);
+        Ok(batches)
+    }
+
+    /// Finds the batches for a read. `None` if there are none.
+    fn span(
+        &mut self,
+        env: &mut Env<'_>,
+        from: Offset,
+        limit: Offset,
+        max_bytes: usize,
+    ) -> Result<Option<(Target, Span)>, ReadError> {
         if from < self.log_start {
             return Err(ReadError::OffsetTrimmed { requested: from, log_start: self.log_start });
         }
@@ -128,22 +149,16 @@ impl<'a> Reader<'a> {
         }
         let limit = limit.min(self.segments.end());
         if from >= limit {
-            return Ok(Bytes::new());
+            return Ok(None);
         }
         let target = self.target(env, from)?;
-        let (bytes, end) = match self.segments.hints.take(from) {
-            Some(hint) if hint.position < target.size => {
-                self.read_at(env, &target, hint, limit, max_bytes)?
-            }
-            _ => {
-                let start = self.locate(&target, from)?;
-                self.read_at(env, &target, start, limit, max_bytes)?
-            }
+        let start = match self.segments.hints.find(from) {
+            Some(hint) if hint.position < target.size => hint,
+            _ => self.locate(&target, from)?,
         };
-        if target.is_active || end.offset < target.end_offset {
-            self.segments.hints.put(end);
-        }
-        Ok(bytes)
+        let Target { size, end_offset, is_active, .. } = target;
+        let left = saturate::<usize>(size - start.position);
+        Ok(Some((target, Span { start, left, end_offset, is_active, limit, max_bytes })))
     }
 
     /// Most bytes that [`Self::read`] would return. `None` if it would fail.
@@ -406,55 +421,6 @@ impl<'a> Reader<'a> {
                 damage => Err(damage),
             },
         }
-    }
-
-    fn read_at(
-        &mut self,
-        env: &mut Env<'_>,
-        target: &Target,
-        start: Expect,
-        limit: Offset,
-        max_bytes: usize,
-    ) -> Result<(Bytes, Expect), ReadError> {
-        let left = saturate::<usize>(target.size - start.position);
-        let want = max_bytes.max(BUFFER_BYTES_MIN).min(left);
-        let mut buffer = env.buffers.take_initialized(want);
-        let mut have = target.source.file().read_at(&mut buffer[..want], start.position)?;
-        let mut end = start;
-        let mut cut = 0usize;
-        let mut good = true;
-        while end.offset < limit {
-            let Ok(header) = BatchHeader::parse(&buffer[cut..have]) else {
-                good = false;
-                break;
-            };
-            let next = cut.saturating_add(header.size_bytes);
-            good =
-                header.base_offset == end.offset && header.end_offset() <= target.end_offset && next <= left;
-            if !good || header.end_offset() > limit || (cut > 0 && next > max_bytes.min(have)) {
-                break;
-            }
-            if next > have {
-                // A single batch that is larger than `max_bytes` is read as a whole.
-                buffer = env.buffers.take_initialized(next);
-                have = target.source.file().read_at(&mut buffer[..next], start.position)?;
-            }
-            // Readers get exactly the bytes that were written, or an error.
-            good = have >= next && batch::verify(&buffer[cut..next], &Limits::REPLICA).is_ok();
-            if !good {
-                break;
-            }
-            cut = next;
-            end = Expect {
-                position: end.position + u64::try_from(header.size_bytes).expect("fits the file"),
-                offset: header.end_offset(),
-                epoch: header.leader_epoch.unwrap_or_default(),
-            };
-        }
-        if cut == 0 && !good {
-            return Err(self.damage(target, start)?);
-        }
-        Ok((env.buffers.share_prefix(buffer, cut), end))
     }
 
     /// Notes the hole that begins with the bad bytes at `bad`.

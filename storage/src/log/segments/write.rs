@@ -1,9 +1,10 @@
 //! Writes batches to the active segment, and begins the next segment.
 
 use plimsoll_proto::batch::BatchHeader;
+use plimsoll_proto::numbers::saturate;
 
 use super::Segments;
-use crate::fs::{Disk, DiskError, only_failure};
+use crate::fs::{Disk, DiskError, DiskFile, only_failure};
 use crate::log::{AppendFailure, Env};
 use crate::segment::{ActiveSegment, IndexUpdate, Room, SealedSegment, bytes_of};
 
@@ -40,6 +41,28 @@ impl Segments {
             return Err(failed(error, failure.uncut));
         }
         headers.iter().for_each(|header| self.active.advance(header, segment_bytes, env.wall_ms));
+        Ok(())
+    }
+
+    /// Takes the result of a write that another thread has made at the end of the active segment.
+    pub(in crate::log) fn end_write(
+        &mut self,
+        file: &dyn DiskFile,
+        (headers, result): (&[BatchHeader], Result<(), DiskError>),
+        (segment_bytes, wall_ms): (u64, u64),
+    ) -> Result<(), AppendFailure> {
+        if let Err(error) = result {
+            let needed_bytes = headers.iter().map(|header| saturate::<u64>(header.size_bytes)).sum();
+            let failure = self.active.cut_failed_write(file, error);
+            let file_end = self.active.size + needed_bytes;
+            return Err(AppendFailure::Disk {
+                error: failure.error,
+                needed_bytes,
+                file_end,
+                uncut: failure.uncut,
+            });
+        }
+        headers.iter().for_each(|header| self.active.advance(header, segment_bytes, wall_ms));
         Ok(())
     }
 

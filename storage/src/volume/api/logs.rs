@@ -10,8 +10,8 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use crate::fs::DiskError;
 use crate::log::cleaning::changes::start_afresh;
 use crate::log::{
-    AppendError, AppendFailure, Appended, Copied, Env, LogSettings, LogView, PartitionLog, ReadError,
-    TrimmedBy,
+    AppendError, AppendFailure, Appended, BatchesOrRange, Copied, Env, LogSettings, LogView, PartitionLog,
+    ReadError, TrimmedBy,
 };
 use crate::volume::Progress;
 use crate::volume::logs::append::{self, bytes_of, fit_gaps, verified_headers};
@@ -241,10 +241,24 @@ impl Volume {
         self.on_partitions(|partitions, cx| partitions.read(partition, (from, limit, max_bytes), cx))
     }
 
+    /// As [`Volume::read`], but only finds the batches of a large read, so that another thread can copy and check them.
+    ///
+    /// # Errors
+    /// As [`Volume::read`].
+    pub fn read_or_range(
+        &mut self,
+        partition: &PartitionId,
+        from: Offset,
+        limit: Offset,
+        max_bytes: usize,
+    ) -> Result<BatchesOrRange, ReadError> {
+        self.on_partitions(|partitions, cx| partitions.read_or_range(partition, (from, limit, max_bytes), cx))
+    }
+
     /// Most bytes that [`Volume::read`] would return. Reads only headers. `None` if that is not known.
     pub fn read_size(&mut self, partition: &PartitionId, from: Offset, max_bytes: usize) -> Option<usize> {
         self.on_partitions(|partitions, cx| {
-            partitions.logs.with(partition, cx, |log, env| log.reader().read_size(env, from, max_bytes))?
+            partitions.logs.reading(partition, cx, |log, env| log.reader().read_size(env, from, max_bytes))?
         })
     }
 
@@ -366,7 +380,7 @@ impl Volume {
     }
 
     /// Returns the position of the batch if it is already in the log, and if the log still remembers it. Does
-    /// not read the disk.
+    /// not read the disk. [Queued](Volume::queue_append) batches do not count.
     pub fn appended_before(&self, partition: &PartitionId, batch: &CheckedBatch) -> Option<Appended> {
         self.partitions.logs.get(partition)?.log().appended_before(batch.header())
     }
@@ -468,9 +482,9 @@ impl Volume {
         is_possible
     }
 
-    /// Time since which acknowledgements wait for the present job.
-    pub fn flushes_since(&self) -> Option<Duration> {
-        self.flushes.in_flight_since()
+    /// Beginning of the oldest write or sync in a job for which acknowledgements wait.
+    pub fn acks_wait_since(&self) -> Option<Duration> {
+        self.flushes.in_flight_since().into_iter().chain(self.partitions.logs.writes.in_flight_since()).min()
     }
 }
 

@@ -8,3 +8,4 @@ pub(super) mod runs;
 mod space;
 mod transactions;
 pub(super) mod uploads;
+mod writes;

@@ -115,7 +115,7 @@ impl Volume {
 
     /// Tells if the page cache may take more records.
     pub fn backlog(&self) -> Backlog {
-        self.page_cache.backlog(&self.cx)
+        self.page_cache.backlog(self.partitions.logs.writes.bytes(), &self.cx)
     }
 
     /// Lets the page cache forget durable records that nobody has read since the last call. Call this while memory is short.

@@ -27,6 +27,7 @@ pub(crate) struct Entry {
     pub(super) is_led: bool,
     last_use: u64,
     appended_at: Duration,
+    pub(super) read_at: Option<Duration>,
     /// Number of removals, and of searches for a cut, that are in flight.
     removals: usize,
     pub(super) schedule: Schedule,
@@ -55,6 +56,7 @@ impl Entry {
             is_led: false,
             last_use,
             appended_at: now,
+            read_at: None,
             removals: 0,
             schedule: Schedule::new(now + cx.settings.checkpoint_interval),
             cleaning: Default::default(),

@@ -6,7 +6,7 @@
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
 
-use super::{Detached, Logs, trim};
+use super::{Detached, Logs, trim, writes};
 use crate::fs::{Disk, DiskError};
 use crate::log::{AppendError, Env, PartitionLog, Removal};
 use crate::space::reclaim::Deletion;
@@ -98,6 +98,7 @@ pub(crate) fn lend(
     task: impl LogTask + 'static,
     cx: &mut Context,
 ) {
+    writes::finish(logs, partition, cx);
     let Some(entry) = logs.entries.get_mut(partition) else { return };
     logs.watchlist.note_change(*partition);
     logs.freeing_blocks += usize::from(effect == Effect::FreesBlocks);

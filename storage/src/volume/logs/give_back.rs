@@ -16,7 +16,7 @@ use crate::volume::context::Context;
 const LOGS_MAX: usize = 4;
 /// Number of idle logs that one tick closes.
 const IDLE_A_TICK: usize = 8;
-/// If nothing is appended for this long, a log keeps no preallocation and no open file.
+/// If nothing is appended for this long, a log keeps no preallocation. If nothing is read either, it keeps no open file.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
 /// While preallocation may take this much more, nobody misses the blocks of idle logs.
 const AMPLE_BYTES: u64 = 512 << 20;
@@ -72,8 +72,9 @@ pub(crate) fn close_idle_logs(logs: &mut Logs, is_disk_busy: bool, cx: &mut Cont
     let is_used_up = extra_max < cx.space.usage().preallocated;
     let is_due = |entry: &Entry| {
         let log = entry.log();
+        let is_read = entry.read_at.is_some_and(|at| now < at + IDLE_AFTER);
         (entry.idle_for(now) >= IDLE_AFTER
-            && (log.preallocated() > 0 || log.is_open() || log.holds_needless_room()))
+            && (log.preallocated() > 0 || (log.is_open() && !is_read) || log.holds_needless_room()))
             || (is_used_up && log.has_blocks_left_over())
     };
     for partition in logs.select(IDLE_A_TICK, is_due) {

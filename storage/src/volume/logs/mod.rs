@@ -17,6 +17,7 @@ pub(crate) mod scrub;
 pub(crate) mod set_aside;
 pub(crate) mod syncs;
 pub(crate) mod trim;
+pub(crate) mod writes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,6 +47,7 @@ pub(crate) struct Logs {
     buffers: BufferPool,
     pool: SegmentPool,
     producers: ProducerMemory,
+    pub(super) writes: writes::Writes,
     /// Logs with an open file for appending.
     open_files: usize,
     /// Rises with each use of a log.
@@ -67,6 +69,7 @@ impl Logs {
             buffers: BufferPool::lasting(READ_BUFFERS),
             pool,
             producers: ProducerMemory::default(),
+            writes: writes::Writes::default(),
             open_files: 0,
             uses: 0,
             freeing_blocks: 0,
@@ -173,8 +176,30 @@ impl Logs {
         Ok(Some(Deleted::new(log.disk_bytes(), log.checkpoint_file())))
     }
 
-    /// Runs `work` on a log. Waits if a job has the log.
+    /// Runs `work` on a log. Waits if a job has the log, or writes to it.
     pub(crate) fn with<T>(
+        &mut self,
+        partition: &PartitionId,
+        cx: &mut Context,
+        work: impl FnOnce(&mut PartitionLog, &mut Env<'_>) -> T,
+    ) -> Option<T> {
+        writes::finish(self, partition, cx);
+        self.beside_writes(partition, cx, work)
+    }
+
+    /// As [`Self::beside_writes`], for a read.
+    pub(crate) fn reading<T>(
+        &mut self,
+        partition: &PartitionId,
+        cx: &mut Context,
+        work: impl FnOnce(&mut PartitionLog, &mut Env<'_>) -> T,
+    ) -> Option<T> {
+        self.entries.get_mut(partition)?.read_at = Some(cx.time.now());
+        self.beside_writes(partition, cx, work)
+    }
+
+    /// As [`Self::with`], for work that leaves the end of the log and its active file as they are. It waits for no write.
+    pub(crate) fn beside_writes<T>(
         &mut self,
         partition: &PartitionId,
         cx: &mut Context,
@@ -252,6 +277,7 @@ impl Logs {
             return;
         }
         let open = self.entries.iter().filter(|(id, entry)| entry.log().is_open() && *id != keep);
+        let open = open.filter(|(id, _)| self.writes.of(id).is_empty());
         let mut by_use: Vec<(u64, PartitionId)> = open.map(|(id, entry)| (entry.last_use(), *id)).collect();
         by_use.sort_unstable();
         for (_, partition) in by_use.into_iter().take(self.open_files - most + most / 8) {

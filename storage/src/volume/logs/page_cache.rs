@@ -81,12 +81,13 @@ impl PageCache {
         cx.space.written_total().saturating_sub(self.begun)
     }
 
-    pub(crate) fn backlog(&self, cx: &Context) -> Backlog {
+    /// `queued_bytes` are on their way into the page cache.
+    pub(crate) fn backlog(&self, queued_bytes: u64, cx: &Context) -> Backlog {
         let most = cx.settings.dirty_bytes_max;
         // The rest is for the next batch, and for the last block of each log.
-        let room = (most - most / ROUNDS).checked_sub(self.unwritten_bytes(cx));
+        let room = (most - most / ROUNDS).checked_sub(self.unwritten_bytes(cx) + queued_bytes);
         // Bytes that earlier rounds left out say nothing about the speed of the device.
-        let behind = self.new_bytes(cx) + self.in_round.min(self.new_in_round);
+        let behind = queued_bytes + self.new_bytes(cx) + self.in_round.min(self.new_in_round);
         match room {
             None => Backlog::Full,
             Some(room_bytes) if behind > most / 2 => Backlog::Large { room_bytes },

@@ -76,7 +76,7 @@ fn needed(
     let (entry, now) = (logs.get(partition)?, cx.time.now());
     let log = entry.log();
     let segment_bytes = log.settings().effective_segment_bytes(cx.space.capacity_bytes());
-    let rolls = log.is_roll_due(bytes, segment_bytes, now, appended_ms);
+    let rolls = log.is_roll_due(logs.writes.bytes_of(partition) + bytes, segment_bytes, now, appended_ms);
     let needed = if rolls && !logs.pool.has(segment_bytes) {
         Preparation::Roll
     } else if rolls {

@@ -63,8 +63,8 @@ pub(super) fn begin_to_empty(
     deletions: &[Deletion],
     cx: &mut Context,
 ) -> bool {
-    let offsets = logs.get(partition).map(|entry| entry.log().offsets());
-    let empties = offsets.is_some_and(|offsets| to >= offsets.log_end() && to > offsets.log_start());
+    let empties = keeps_no_record(logs, partition, to)
+        && logs.get(partition).is_some_and(|entry| to > entry.log().offsets().log_start());
     let begins = empties && may_lend(logs, partition, cx);
     if begins {
         let events = deletions.iter().map(reclaimed).collect();
@@ -88,9 +88,10 @@ pub(super) fn begin_restart(
     true
 }
 
-/// True if the partition has a log that ends at or before `at`.
+/// True if the partition has a log that ends at or before `at`, and no queued batches.
 pub(crate) fn keeps_no_record(logs: &Logs, partition: &PartitionId, at: Offset) -> bool {
     logs.get(partition).is_some_and(|entry| entry.log().log_end() <= at)
+        && logs.writes.of(partition).is_empty()
 }
 
 pub(crate) fn reclaimed(deletion: &Deletion) -> VolumeEvent {

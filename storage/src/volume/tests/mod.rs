@@ -23,6 +23,7 @@ mod passing;
 mod pool;
 mod prepare;
 mod producers;
+mod ranges;
 mod rebuild;
 mod recovery;
 mod repair;
@@ -40,6 +41,7 @@ mod upkeep;
 mod watched;
 mod worker;
 mod world;
+mod writes;
 
 /// Opens a volume on `disk`, for tests that lie beside its modules.
 pub(super) fn opened(disk: &crate::fs::memory::MemoryDisk) -> (super::Driver, super::OpenReport) {

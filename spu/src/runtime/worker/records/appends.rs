@@ -5,7 +5,10 @@
 //!     ^             |                 |              |             |
 //!     +-------------+-----------------+--------------+-------------+  each step can make it wait, or refuse it
 //! ```
+//!
+//! The volume appends a small batch at once. It queues a large one for a job, and tells the result in a later turn.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use plimsoll_proto::ids::PartitionId;
@@ -60,6 +63,8 @@ impl From<ErrorDetail> for NotAppended {
 #[derive(Default)]
 pub(crate) struct Appends {
     waiting: WaitingBatches<HeldBatch>,
+    /// The batches in the queues of the volume, in their order. No list is empty.
+    being_written: BTreeMap<PartitionId, VecDeque<QueuedProduce>>,
     /// Time of the next try to append the batches that wait for the volume.
     look_again_at: Duration,
     verifier: Verifier,
@@ -79,6 +84,9 @@ impl Appends {
 
     /// Time at which held or queued batches may go on.
     pub(crate) fn next_deadline(&self, logs: &LocalLogs, now: Duration) -> Option<Duration> {
+        if logs.volume().has_queued_results() {
+            return Some(now);
+        }
         let paced = self.next_append_at(logs).filter(|at| *at > now);
         self.waits_for_volume().then_some(self.look_again_at).into_iter().chain(paced).min()
     }
@@ -152,6 +160,38 @@ impl Appends {
         }
     }
 
+    /// Goes on with the queued batches whose writes have ended.
+    pub(crate) fn on_written(
+        &mut self,
+        logs: &mut LocalLogs,
+        accounts: &mut RoomAccounts,
+        acks: &mut Acknowledger,
+    ) {
+        if self.being_written.is_empty() {
+            return;
+        }
+        for (partition, result) in logs.volume_mut().take_queued_results() {
+            let batches = self.being_written.get_mut(&partition).expect("each result has its batch");
+            let queued = batches.pop_front().expect("no list is empty");
+            if batches.is_empty() {
+                self.being_written.remove(&partition);
+            }
+            let leads = logs.leader(&partition).is_some_and(|it| it.term().epoch == queued.job.leader_epoch);
+            match result {
+                Ok(appended) if leads => self.await_ack(logs, accounts, acks, queued, appended),
+                Ok(_) => {
+                    let why = logs.context().not_leader(&partition);
+                    let why = ErrorDetail { outcome: v1::Outcome::Unknown.into(), ..why };
+                    drop(queued.reply.send(produce_response::Result::Error(why)));
+                }
+                Err(error) => {
+                    let detail = refused_by_volume(logs, accounts, &partition, error);
+                    self.refuse(logs, accounts, acks, queued, detail);
+                }
+            }
+        }
+    }
+
     fn waits_for_volume(&self) -> bool {
         self.waiting.load(WaitReason::Volume).batches > 0
     }
@@ -191,19 +231,27 @@ impl Appends {
             let _ = admitted.send(());
         }
         match outcome {
-            Ok(appended) => self.await_ack(logs, accounts, acks, queued, appended),
+            Ok(Some(appended)) => {
+                // The volume has written the earlier batches of this log first.
+                if logs.volume().has_queued_results() {
+                    self.on_written(logs, accounts, acks);
+                }
+                self.await_ack(logs, accounts, acks, queued, appended);
+            }
+            Ok(None) => self.being_written.entry(queued.job.partition).or_default().push_back(queued),
             Err(detail) => self.refuse(logs, accounts, acks, queued, detail),
         }
         None
     }
 
+    /// Returns `None` if the volume has queued the batch.
     fn try_append(
         &mut self,
         logs: &mut LocalLogs,
         accounts: &RoomAccounts,
         place: Place,
         queued: &mut QueuedProduce,
-    ) -> Result<Appended, NotAppended> {
+    ) -> Result<Option<Appended>, NotAppended> {
         if let Some(reason) = self.waiting.reason_ahead(place) {
             return Err(NotAppended::Waits(reason));
         }
@@ -225,6 +273,9 @@ impl Appends {
         let now = logs.now();
         let waited = now.saturating_sub(queued.asked_at);
         let wall_ms = logs.context().cluster_ms();
+        if logs.volume_mut().queue_append(&job.partition, &job.batch, job.leader_epoch, now, wall_ms) {
+            return Ok(None);
+        }
         match logs.volume_mut().append_checked(
             &job.partition,
             &job.batch,
@@ -233,7 +284,7 @@ impl Appends {
             now,
             wall_ms,
         ) {
-            Ok(appended) => Ok(appended),
+            Ok(appended) => Ok(Some(appended)),
             Err(AppendError::Later { retry_after }) => {
                 self.look_again_at = now + retry_after;
                 Err(NotAppended::Waits(WaitReason::Volume))
@@ -272,6 +323,7 @@ impl Appends {
         queued: QueuedProduce,
         mut detail: ErrorDetail,
     ) {
+        logs.volume_mut().finish_queue(&queued.job.partition);
         if let Some(repeated) = logs.volume().appended_before(&queued.job.partition, &queued.job.batch) {
             // The metadata may name another leader shortly before this replica steps down.
             if detail.leader.is_none() && stands_by(logs, &queued.job) {

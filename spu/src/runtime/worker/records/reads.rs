@@ -9,12 +9,12 @@ use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
-use plimsoll_storage::log::{CommittedRead, LogView, ReadError};
+use plimsoll_storage::log::{BatchesOrRange, CommittedRead, LogView, ReadError};
 
 use super::subscribers::Subscribers;
 use crate::replica::ProduceRefusal;
 use crate::runtime::convert::offset;
-use crate::runtime::messages::work::{Deletion, Reply};
+use crate::runtime::messages::work::{Copier, Deletion, Found, Offered, Reply};
 use crate::runtime::refusal;
 use crate::runtime::request::{FetchFrom, FetchJob, Fetched, ListOffsetsJob};
 use crate::runtime::shared::Shared;
@@ -53,9 +53,9 @@ struct Readable {
 
 impl Readable {
     /// The answer for an offset that the disk lacks. If it has no records, the handle reads them from the object store.
-    fn not_local(&self, from: Offset) -> Result<Fetched, ErrorDetail> {
+    fn not_local(&self, from: Offset) -> Result<Found, ErrorDetail> {
         match from < self.remote_end {
-            true => Ok(self.nothing_from(from)),
+            true => Ok(self.nothing_from(from).into()),
             false if self.leads => Err(refusal::gap(from, self.local_start, self.log.log_end)),
             false => Err(refusal::remote(UNTOLD)),
         }
@@ -80,7 +80,7 @@ impl Readable {
     reason = "it lives only on the stack, and a box would cost each fetch an allocation"
 )]
 enum Outcome {
-    Answer(Result<Fetched, ErrorDetail>),
+    Answer(Result<Found, ErrorDetail>),
     /// There are no records yet.
     AtEnd {
         from: Offset,
@@ -96,10 +96,10 @@ enum Outcome {
 #[derive(Debug)]
 struct Waiter {
     job: FetchJob,
-    is_admitted: bool,
+    copier: Copier,
     from: Offset,
     deadline: Duration,
-    reply: Reply<Fetched>,
+    reply: Reply<Found>,
 }
 
 /// The fetches that wait on one volume.
@@ -120,12 +120,12 @@ impl Reads {
         &mut self,
         logs: &mut LocalLogs,
         job: FetchJob,
-        is_admitted: bool,
+        copier: Copier,
         deadline: Duration,
-        reply: Reply<Fetched>,
+        reply: Reply<Found>,
     ) {
         let now = logs.now();
-        match read(logs, &job, is_admitted, None) {
+        match read(logs, &job, copier, None) {
             // Sending fails if the consumer has disconnected. The same applies below.
             Outcome::Answer(answer) => {
                 let asked_at = deadline.saturating_sub(job.wait_max);
@@ -137,7 +137,7 @@ impl Reads {
                 drop(reply.send(Err(refusal::busy("consumers wait on this volume"))));
             }
             Outcome::AtEnd { from, .. } | Outcome::OnDisk { from } => {
-                self.wait(Waiter { job, is_admitted, from, deadline, reply })
+                self.wait(Waiter { job, copier, from, deadline, reply })
             }
         }
     }
@@ -147,7 +147,7 @@ impl Reads {
     pub(crate) fn serve(&mut self, local: &mut LocalLog<'_>) {
         let partition = &local.partition();
         for waiter in self.take(partition) {
-            match read_local(local, &waiter.job, waiter.is_admitted, Some(waiter.from)) {
+            match read_local(local, &waiter.job, waiter.copier, Some(waiter.from)) {
                 Outcome::Answer(answer) => drop(waiter.reply.send(answer)),
                 Outcome::AtEnd { .. } | Outcome::OnDisk { .. } => self.wait(waiter),
             }
@@ -169,7 +169,7 @@ impl Reads {
         let pause = PAUSE_PER_WAITER.saturating_mul(saturate::<u32>(self.count));
         self.check_at = now + pause.min(PAUSE_MAX);
         for waiter in late {
-            match read(logs, &waiter.job, waiter.is_admitted, Some(waiter.from)) {
+            match read(logs, &waiter.job, waiter.copier, Some(waiter.from)) {
                 Outcome::Answer(answer) => drop(waiter.reply.send(answer)),
                 Outcome::AtEnd { from, readable } => drop(waiter.reply.send(at_end(from, readable))),
                 Outcome::OnDisk { .. } if waiter.reply.is_closed() => {}
@@ -200,19 +200,50 @@ impl Reads {
     }
 }
 
-fn read(logs: &mut LocalLogs, job: &FetchJob, is_admitted: bool, resume: Option<Offset>) -> Outcome {
+/// Answers [`Work::Offer`](crate::runtime::messages::work::Work::Offer).
+pub(crate) fn offer(logs: &mut LocalLogs, jobs: &[FetchJob], bytes_max: usize) -> Vec<Offered> {
+    let began = logs.now();
+    let mut taken = 0usize;
+    let one = |job: &FetchJob| {
+        if logs.due().is_being_created(&job.partition) {
+            return Offered::Later;
+        }
+        let is_full = taken >= bytes_max;
+        let asked = if is_full { FetchJob { from: FetchFrom::Latest, ..*job } } else { *job };
+        let answer = match read(logs, &asked, Copier::Caller, None) {
+            Outcome::Answer(answer) => answer,
+            Outcome::AtEnd { from, readable } => at_end(from, readable),
+            Outcome::OnDisk { .. } => {
+                taken = taken.saturating_add(job.bytes_max);
+                return Offered::Later;
+            }
+        };
+        match answer {
+            Ok(found) if is_full && job.from != FetchFrom::Offset(found.fetched.next_offset) => {
+                Offered::Ends(found.fetched)
+            }
+            Ok(found) => {
+                taken += found.range.as_ref().map_or(found.fetched.batches.len(), |range| range.bytes());
+                Offered::Found(found)
+            }
+            Err(detail) => Offered::Refused(Box::new(detail)),
+        }
+    };
+    let offered = jobs.iter().map(one).collect();
+    if taken > 0 {
+        logs.context().meter().fetched(logs.now().saturating_sub(began));
+    }
+    offered
+}
+
+fn read(logs: &mut LocalLogs, job: &FetchJob, copier: Copier, resume: Option<Offset>) -> Outcome {
     match &mut logs.local(&job.partition) {
-        Some(local) => read_local(local, job, is_admitted, resume),
+        Some(local) => read_local(local, job, copier, resume),
         None => Outcome::Answer(Err(logs.context().not_leader(&job.partition))),
     }
 }
 
-fn read_local(
-    local: &mut LocalLog<'_>,
-    job: &FetchJob,
-    is_admitted: bool,
-    resume: Option<Offset>,
-) -> Outcome {
+fn read_local(local: &mut LocalLog<'_>, job: &FetchJob, copier: Copier, resume: Option<Offset>) -> Outcome {
     let readable = match readable(local, &job.partition, job.any_replica, job.leader_epoch) {
         Ok(readable) => readable,
         Err(detail) => return Outcome::Answer(Err(detail)),
@@ -260,17 +291,28 @@ fn read_local(
     let (context, volume, _) = local.split();
     let answers = &context.shared.parts.answers;
     let mut bytes_max = job.bytes_max;
-    if !is_admitted && !answers.has_room() {
+    if copier != Copier::WorkerWithMemory && !answers.has_room() {
         bytes_max = bytes_max.min(SHRUNK_BYTES);
         let bytes = volume.read_size(&job.partition, from, bytes_max).unwrap_or(bytes_max);
         if answers.try_take(bytes).is_none() {
-            return Outcome::Answer(Ok(Fetched { lacking_bytes: bytes, ..readable.nothing_from(from) }));
+            return Outcome::Answer(Ok(
+                Fetched { lacking_bytes: bytes, ..readable.nothing_from(from) }.into()
+            ));
         }
     }
-    match volume.read(&job.partition, from, end, bytes_max) {
-        Ok(batches) => {
+    // Only the worker knows which batches are aborted.
+    let filters = job.read_committed && volume.transactions(&job.partition).is_some_and(|log| log.is_used());
+    let read = match copier == Copier::Caller && !filters {
+        true => volume.read_or_range(&job.partition, from, end, bytes_max),
+        false => volume.read(&job.partition, from, end, bytes_max).map(BatchesOrRange::Batches),
+    };
+    match read {
+        Ok(BatchesOrRange::Range(range)) => {
+            Outcome::Answer(Ok(Found { fetched: readable.nothing_from(from), range: Some(range) }))
+        }
+        Ok(BatchesOrRange::Batches(batches)) => {
             let CommittedRead { batches, aborted, is_undecided } =
-                match volume.transactions(&job.partition).filter(|_| job.read_committed) {
+                match volume.transactions(&job.partition).filter(|_| filters) {
                     Some(log) => log.committed_read(batches),
                     None => CommittedRead { batches, aborted: Vec::new(), is_undecided: false },
                 };
@@ -279,7 +321,7 @@ fn read_local(
                 return Outcome::Answer(Err(refusal::undecided(from, next_offset, readable.log.log_end)));
             }
             let batches = answers.hold(batches);
-            Outcome::Answer(Ok(Fetched { batches, aborted, ..readable.nothing_from(next_offset) }))
+            Outcome::Answer(Ok(Fetched { batches, aborted, ..readable.nothing_from(next_offset) }.into()))
         }
         Err(ReadError::Damaged { .. } | ReadError::Lost { .. }) if from < readable.remote_end => {
             Outcome::Answer(readable.not_local(from))
@@ -424,11 +466,11 @@ pub(crate) fn delete_records(
 
 /// Returns an answer without records. If the consumer is beyond the offset that a new leader can confirm, it
 /// gets an error instead. It may not be at the end.
-fn at_end(from: Offset, readable: Readable) -> Result<Fetched, ErrorDetail> {
+fn at_end(from: Offset, readable: Readable) -> Result<Found, ErrorDetail> {
     if readable.leads && readable.latest.is_none() && from > readable.high_watermark {
         return Err(unconfirmed(readable));
     }
-    Ok(readable.nothing_from(from))
+    Ok(readable.nothing_from(from).into())
 }
 
 fn unconfirmed(readable: Readable) -> ErrorDetail {
@@ -464,14 +506,14 @@ mod tests {
                 read_committed: false,
                 wait_max,
             };
-            reads.on_fetch(&mut logs, job, false, wait_max, reply);
+            reads.on_fetch(&mut logs, job, Copier::Caller, wait_max, reply);
             answer
         });
         reads.serve(&mut logs.local(&PARTITION).unwrap());
         assert_eq!((reads.count, reads.next_deadline()), (3, Some(second)));
         drop(gone);
         reads.answer_late(&mut logs, second);
-        assert!(early.try_recv().unwrap().unwrap().batches.is_empty());
+        assert!(early.try_recv().unwrap().unwrap().fetched.batches.is_empty());
         assert_eq!((reads.count, reads.next_deadline()), (1, Some(second * 2)));
         reads.refuse(&PARTITION, &refusal::shutting_down());
         assert_eq!(late.try_recv().unwrap().unwrap_err().reason(), Reason::ShuttingDown);

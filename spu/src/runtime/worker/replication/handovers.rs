@@ -21,6 +21,10 @@ impl Handovers {
         self.announced.push(announced);
     }
 
+    pub(crate) fn are_announced(&self) -> bool {
+        !self.announced.is_empty()
+    }
+
     /// Lets the leaders continue their handovers, and answers the calls that have nothing more to wait for.
     pub(crate) fn advance(&mut self, replicas: &mut Replicas, now: Duration) {
         for mut announced in std::mem::take(&mut self.announced) {
