@@ -216,6 +216,15 @@ fn full_disk_conforms(disk: &dyn Disk, fill: &dyn Fn(), free: &dyn Fn()) {
     disk.remove_file("lock").unwrap();
 }
 
+/// Empties the file first. A child process that another test is just starting may have it open, which would keep its blocks.
+fn remove_filler(disk: &dyn Disk) {
+    let file = disk.open("filler", OpenMode::Write).unwrap();
+    file.set_len(0).unwrap();
+    // ext4 gives blocks out again only after its journal has their release.
+    file.sync_data().unwrap();
+    disk.remove_file("filler").unwrap();
+}
+
 fn out_of_inodes_conforms(disk: &dyn Disk) {
     let file = disk.open("log", OpenMode::CreateNew).unwrap();
     let mut made = 0;
@@ -291,7 +300,7 @@ fn real_tmpfs_conforms_also_when_full() {
         let file = foreign.open("filler", OpenMode::CreateNew).unwrap();
         while file.write_at(&[1; 64 * 1024], file.len().unwrap()).is_ok() {}
     };
-    full_disk_conforms(&disk, &fill, &|| foreign.remove_file("filler").unwrap());
+    full_disk_conforms(&disk, &fill, &|| remove_filler(&foreign));
     out_of_inodes_conforms(&disk);
 }
 
@@ -354,7 +363,7 @@ fn real_ext4_conforms_also_when_full_and_never_counts_what_root_keeps() {
         while file.write_at(&[1; 4096], file.len().unwrap()).is_ok() {}
         file.sync_data().unwrap();
     };
-    full_disk_conforms(&disk, &fill, &|| foreign.remove_file("filler").unwrap());
+    full_disk_conforms(&disk, &fill, &|| remove_filler(&foreign));
     out_of_inodes_conforms(&disk);
 }
 
