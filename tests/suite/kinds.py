@@ -32,14 +32,17 @@ IN_ONE_PROCESS = (
     "tests/repository",
 )
 WITH_SERVERS = (
-    *("cli/commands", "client/against_clusters", "client/memory", "tests/object_store", "tests/servers"),
-    "bench/many_partitions",
+    "cli/commands",
+    "client/against_clusters",
+    "client/memory",
+    "tests/object_store",
+    "tests/servers",
 )
 
 UNIT = Kind("unit", binaries=(*LIBRARIES, *IN_ONE_PROCESS))
 CLUSTER = Kind("cluster", binaries=WITH_SERVERS)
 SIMULATION = Kind("simulation", binaries=("tests/simulation",))
-REAL_DISKS = Kind("real disks", binaries=("storage/disks", "bench/pressure"))
+REAL_DISKS = Kind("real disks", binaries=("storage/disks", "tests/volumes"))
 # The demo needs two processor minutes, and waits as long as it makes progress.
 CHAOS = Kind("chaos", binaries=("chaos/clusters",), limit_s=2 * LIMIT_S)
 LONG = Kind("long", module="long")

@@ -14,7 +14,7 @@ use plimsoll_storage::fs::memory::MemoryDisk;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 18] = [
+const ARROWS: [(&str, &[&str]); 17] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),
@@ -35,7 +35,6 @@ const ARROWS: [(&str, &[&str]); 18] = [
     ("mirror", &["proto", "host", "client", "kafka-terms"]),
     ("history", &["proto"]),
     ("chaos", &["proto", "host", "client", "advice", "history"]),
-    ("bench", &["proto", "host", "storage", "tier", "client"]),
 ];
 
 /// External crates that only one crate of the workspace may use.

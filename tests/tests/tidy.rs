@@ -163,7 +163,7 @@ fn links(text: &str) -> Vec<String> {
 /// Returns the text in single backquotes that looks like a file of the workspace: it starts with one of the
 /// workspace's directories and contains no placeholders.
 fn paths_in_code(text: &str) -> Vec<String> {
-    const FOLDERS: [&str; 16] = [
+    const FOLDERS: [&str; 15] = [
         "proto",
         "host",
         "storage",
@@ -175,7 +175,6 @@ fn paths_in_code(text: &str) -> Vec<String> {
         "console",
         "cli",
         "chaos",
-        "bench",
         "tests",
         "docs",
         "deploy",

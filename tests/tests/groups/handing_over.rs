@@ -118,7 +118,6 @@ async fn a_listener_says_what_is_dealt_with_before_partitions_go() -> anyhow::Re
     Ok(())
 }
 
-/// `scripts/bench group-rebalance` measures how long that takes.
 #[tokio::test]
 async fn a_hundred_partitions_stay_evenly_shared_while_a_member_comes_and_goes() -> anyhow::Result<()> {
     let (_cluster, client) = cluster(1, None).await?;

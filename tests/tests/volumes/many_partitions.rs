@@ -1,5 +1,4 @@
-//! Ten thousand partitions on one volume: the memory that an idle partition needs, and the number of open
-//! files.
+//! More partitions than a process may have open files, and the memory that an idle partition needs.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,40 +8,38 @@ use plimsoll_storage::log::LogSettings;
 use plimsoll_storage::volume::{Driver, ReplicaGuards};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::lab::{Batches, EPOCH, Lab, NOW, WALL_MS, open_with, partition};
-use crate::figure::{Bar, figure_with};
+use super::lab::{Batches, EPOCH, Lab, NOW, WALL_MS, open, partition};
 
-const PARTITIONS: u32 = 10_000;
+/// More than the number of files that may be open.
+const PARTITIONS: u32 = 2000;
 /// The default soft limit for open files of a process.
 const FILES_MAX: u64 = 1024;
 /// Batches in each log. With segments of 64 KiB, three of them are sealed.
 const BATCHES_EACH: usize = 4;
 
 /// Measured values.
-pub struct Seen {
+struct Seen {
     /// Resident memory that each partition added, in bytes.
-    pub bytes_each: f64,
+    bytes_each: f64,
     /// Largest number of files that were open at once.
-    pub files: usize,
+    files: usize,
 }
 
-/// Measures and prints the figures.
-pub fn figures() {
-    let lab = Lab::in_memory();
-    let seen = run(lab.path(), PARTITIONS);
-    let detail = format!("partitions={PARTITIONS} filesystem={}", lab.filesystem());
-    figure_with("idle_partition_kib", &[seen.bytes_each / 1024.0], Bar::AtMost(16.0), &detail);
-    figure_with(
-        "open_files",
-        &[f64::from(u32::try_from(seen.files).expect("few"))],
-        Bar::AtMost(1024.0),
-        &detail,
-    );
+mod long {
+    use super::*;
+
+    #[test]
+    fn partitions_are_bounded_in_memory_and_open_files() {
+        let lab = Lab::in_memory();
+        let seen = run(lab.path(), PARTITIONS);
+        assert!(seen.files < 1024, "{} files are open", seen.files);
+        assert!(seen.bytes_each < 16.0 * 1024.0, "{} bytes for an idle partition", seen.bytes_each);
+    }
 }
 
 /// Creates, writes, reads, syncs, rests, closes and opens this many partitions below `dir`, with at most
 /// [`FILES_MAX`] open files.
-pub fn run(dir: &Path, partitions: u32) -> Seen {
+fn run(dir: &Path, partitions: u32) -> Seen {
     let former = getrlimit(Resource::Nofile);
     let maximum = former.maximum;
     setrlimit(Resource::Nofile, Rlimit { current: Some(FILES_MAX), maximum }).expect("limits may be lowered");
@@ -85,10 +82,6 @@ pub fn run(dir: &Path, partitions: u32) -> Seen {
     drop(volume);
     setrlimit(Resource::Nofile, former).expect("and raised again");
     Seen { bytes_each, files }
-}
-
-fn open(dir: &Path) -> Driver {
-    open_with(dir, |_| {})
 }
 
 fn read_whole(volume: &mut Driver, index: u32) {

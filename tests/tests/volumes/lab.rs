@@ -1,6 +1,5 @@
-//! A folder for measurements, volumes and batches.
+//! A folder for a test, volumes and batches.
 
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +14,6 @@ use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::space::MarkSettings;
 use plimsoll_storage::space::marks::Mark;
 use plimsoll_storage::volume::{Driver, VolumeSettings};
-use rustix::fs::{Mode, OFlags};
 
 use super::rig::Rig;
 
@@ -28,32 +26,25 @@ pub(crate) const BATCH_BYTES: usize = 64 << 10;
 pub(crate) const BATCH_RECORDS: u32 = 64;
 
 /// A folder of its own, removed when dropped.
-pub struct Lab {
+pub(crate) struct Lab {
     path: PathBuf,
     /// The filesystem below it, if it was made for this folder.
     rig: Option<Rig>,
 }
 
 impl Lab {
-    /// Creates a folder in `PLIMSOLL_BENCH_DIR`, else in the folder for temporary files.
-    pub fn on_disk() -> Self {
-        let top = std::env::var_os("PLIMSOLL_BENCH_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
-        Self::within(&top)
-    }
-
-    pub(crate) fn within(top: &Path) -> Self {
-        let path = top.join(format!("plimsoll-bench.{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("the folder to measure in can be made");
+    fn within(top: &Path) -> Self {
+        let path = top.join(format!("plimsoll-volumes.{}", std::process::id()));
+        std::fs::create_dir_all(&path).expect("the folder can be made");
         Self { path, rig: None }
     }
 
-    /// Creates a folder in memory, so that only the work of Plimsoll and the kernel is measured, not the
-    /// disk.
-    pub fn in_memory() -> Self {
+    /// Creates a folder in memory if it can, so that thousands of syncs take no time.
+    pub(crate) fn in_memory() -> Self {
         const ROOM: u64 = 1 << 30;
         let shared = Path::new("/dev/shm");
         let room = rustix::fs::statvfs(shared).map_or(0, |found| found.f_bavail * found.f_frsize);
-        if room >= ROOM && filesystem(shared) == "tmpfs" {
+        if room >= ROOM && is_tmpfs(shared) {
             return Self::within(shared);
         }
         match Rig::image(2048, &["mkfs.ext4", "-qF"], "loop") {
@@ -62,27 +53,12 @@ impl Lab {
                 lab.rig = Some(rig);
                 lab
             }
-            Err(_) => Self::on_disk(),
+            Err(_) => Self::within(&std::env::temp_dir()),
         }
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
-    }
-
-    pub(crate) fn volume(&self) -> Driver {
-        open(&self.path.join("volume"))
-    }
-
-    /// An empty file for the other side of a comparison.
-    pub(crate) fn plain_file(&self) -> OwnedFd {
-        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
-        rustix::fs::open(self.path.join("plain"), flags, Mode::from_raw_mode(0o600)).expect("a plain file")
-    }
-
-    /// Name of the filesystem, for the line of the figure.
-    pub(crate) fn filesystem(&self) -> String {
-        filesystem(&self.path)
     }
 }
 
@@ -97,28 +73,14 @@ impl Drop for Lab {
     }
 }
 
-/// Name of the filesystem at `path`, from its magic number in linux/magic.h.
-pub(crate) fn filesystem(path: &Path) -> String {
-    match rustix::fs::statfs(path).map(|found| found.f_type) {
-        Ok(0xEF53) => "ext4".to_owned(),
-        Ok(0x5846_5342) => "xfs".to_owned(),
-        Ok(0x0102_1994) => "tmpfs".to_owned(),
-        Ok(other) => format!("{other:#x}"),
-        Err(error) => error.to_string(),
-    }
+/// The magic number is from linux/magic.h.
+fn is_tmpfs(path: &Path) -> bool {
+    matches!(rustix::fs::statfs(path).map(|found| found.f_type), Ok(0x0102_1994))
 }
 
-/// Opens a volume whose levels do not disturb the measurement, even on a full machine.
+/// Opens a volume whose levels do not disturb the test, even on a full machine.
 pub(crate) fn open(dir: &Path) -> Driver {
-    open_with(dir, |_| {})
-}
-
-pub(crate) fn open_with(dir: &Path, change: impl FnOnce(&mut VolumeSettings)) -> Driver {
     let disk: SharedDisk = Arc::new(RealDisk::open(dir).expect("the folder of the volume opens"));
-    open_on(disk, change)
-}
-
-pub(crate) fn open_on(disk: SharedDisk, change: impl FnOnce(&mut VolumeSettings)) -> Driver {
     let mark = |percent, mib: u64| Mark { percent, bytes_max: mib << 20 };
     let mut settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(1), VolumeId([2; 16]));
     settings.reserve_bytes = Some(2 << 20);
@@ -129,7 +91,6 @@ pub(crate) fn open_on(disk: SharedDisk, change: impl FnOnce(&mut VolumeSettings)
         exit: mark(1, 100),
         ..MarkSettings::default()
     };
-    change(&mut settings);
     let (volume, report) = Driver::open(disk, settings, NOW, WALL_MS).expect("the volume opens");
     assert!(report.failed.is_empty() && report.damaged.is_empty(), "{report:?}");
     volume
@@ -139,7 +100,7 @@ pub(crate) fn partition(index: u32) -> PartitionId {
     PartitionId { topic_id: TopicId([7; 16]), index }
 }
 
-/// Consecutive batches of one idempotent producer. The time to make them is not part of any figure.
+/// Consecutive batches of one idempotent producer.
 pub(crate) struct Batches {
     sequence: u32,
     values: Vec<Vec<u8>>,
@@ -197,22 +158,6 @@ impl Batches {
     }
 }
 
-/// Writes all of `bytes`.
-pub(crate) fn plain_write(file: &OwnedFd, bytes: &[u8], at: u64) {
-    let mut written = 0;
-    while written < bytes.len() {
-        written += rustix::io::pwrite(file, &bytes[written..], at + wide(written)).expect("room");
-    }
-}
-
 pub(crate) fn wide(bytes: usize) -> u64 {
     u64::try_from(bytes).expect("usize is at most 64 bits")
-}
-
-/// Measures the time that `work` takes.
-#[expect(clippy::disallowed_methods, reason = "a bench takes the time")]
-pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (Duration, T) {
-    let start = std::time::Instant::now();
-    let result = work();
-    (start.elapsed(), result)
 }

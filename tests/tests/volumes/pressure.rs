@@ -1,5 +1,5 @@
-//! A small disk that fills up: the time until space is really free, the data that is deleted beyond the need,
-//! and fairness between logs.
+//! A small real disk that fills up: expired records are deleted within a few turns, not more is deleted than
+//! needed, and all logs are treated equally.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,43 +14,52 @@ use plimsoll_storage::log::{AppendError, LogSettings, OnPressure};
 use plimsoll_storage::space::Observation;
 use plimsoll_storage::volume::{Driver, ReplicaGuard, ReplicaGuards, VolumeSettings};
 
-use super::lab::{BATCH_BYTES, Batches, EPOCH, WALL_MS, partition, timed, wide};
+use super::lab::{BATCH_BYTES, Batches, EPOCH, WALL_MS, partition, wide};
 use super::rig::Rig;
-use crate::figure::{Bar, figure_with};
 
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// Time between two ticks that the node's worker gives a volume.
 const TICK: Duration = Duration::from_millis(50);
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Measures and prints the figures.
-pub fn figures() {
-    let rig = || Rig::image(512, &["mkfs.ext4", "-qF", "-N", "16384"], "loop");
-    if let Err(reason) = rig() {
-        return println!("SKIPPED figure-pressure: {reason}");
+fn disk(name: &str) -> Option<Rig> {
+    match Rig::image(256, &["mkfs.ext4", "-qF", "-N", "8192"], "loop") {
+        Ok(rig) => Some(rig),
+        Err(reason) => {
+            println!("SKIPPED pressure-{name}: {reason}");
+            None
+        }
     }
-    let rig = || rig().expect("as just before");
-    for (partitions, name) in [(20, "expired_free_s"), (200, "expired_free_200_logs_s")] {
-        let took = |_| expired(&rig().path(), partitions);
-        let seconds: Vec<f64> = (0..5).map(took).map(|freed| freed.took().as_secs_f64()).collect();
-        figure_with(name, &seconds, Bar::AtMost(1.0), &format!("partitions={partitions} filesystem=ext4"));
+}
+
+#[test]
+fn expired_records_of_many_logs_go_within_a_few_turns() {
+    let Some(rig) = disk("expired") else { return };
+    // Turns of 50 ms each. One turn can't trim all 160 logs.
+    let turns = turns_to_free_expired(&rig.path(), 160);
+    assert!((2..=10).contains(&turns), "{turns} turns");
+}
+
+#[test]
+fn pressure_deletes_little_more_than_was_short() {
+    // In the second case, more logs must be trimmed than one turn can trim.
+    for (partitions, segment_bytes) in [(20, 1 << 20), (100, 128 << 10)] {
+        let Some(rig) = disk("over-reclaim") else { return };
+        let found = over_reclaimed(&rig.path(), partitions, segment_bytes);
+        assert!(found.freed >= found.wanted, "room was made");
+        let (freed, wanted) = (found.freed, found.wanted);
+        assert!(
+            found.share_of_allowed() <= 1.0,
+            "{freed} bytes went, {wanted} were short, {partitions} logs"
+        );
     }
-    for (partitions, segment_bytes, name) in
-        [(20, SEGMENT_BYTES, "over_reclaim"), (100, SEGMENT_BYTES / 4, "over_reclaim_100_logs")]
-    {
-        let found = over_reclaimed(&rig().path(), partitions, segment_bytes);
-        let detail = format!("partitions={partitions} wanted_mib={} filesystem=ext4", found.wanted >> 20);
-        figure_with(name, &[found.share_of_allowed()], Bar::AtMost(1.0), &detail);
-    }
-    let retained = retained_with_one_hot(&rig().path());
-    let (least, most) = (retained.iter().min(), retained.iter().max());
-    let detail = format!(
-        "partitions={} least_mib={} most_mib={} filesystem=ext4",
-        retained.len(),
-        least.map_or(0, |bytes| bytes >> 20),
-        most.map_or(0, |bytes| bytes >> 20)
-    );
-    figure_with("fairness_jain", &[jain(&retained)], Bar::AtLeast(0.95), &detail);
+}
+
+#[test]
+fn a_hot_log_takes_no_more_than_its_share() {
+    let Some(rig) = disk("fairness") else { return };
+    let retained = retained_with_one_hot(&rig.path());
+    assert!(jain(&retained) >= 0.95, "{retained:?}");
 }
 
 /// A volume on a disk of its own and with a clock of its own. It is driven as by the node's worker.
@@ -139,22 +148,8 @@ impl Scene {
     }
 }
 
-/// Time from entering the level until `statvfs` shows the space of the expired records.
-pub struct Freed {
-    /// Number of upkeep turns.
-    pub turns: u32,
-    /// Time that the turns took.
-    busy: Duration,
-}
-
-impl Freed {
-    /// Total time, including the worker's full pause before each turn.
-    fn took(&self) -> Duration {
-        TICK * self.turns + self.busy
-    }
-}
-
-pub fn expired(dir: &Path, partitions: u32) -> Freed {
+/// Number of upkeep turns from entering the level until `statvfs` shows the space of the expired records.
+fn turns_to_free_expired(dir: &Path, partitions: u32) -> u32 {
     let settings = LogSettings {
         segment_bytes_max: SEGMENT_BYTES,
         retention_age_max: Some(HOUR),
@@ -167,32 +162,32 @@ pub fn expired(dir: &Path, partitions: u32) -> Freed {
     let before = scene.available();
     let used: u64 = scene.logs.iter().filter_map(|log| scene.volume.log(log)).map(|log| log.bytes).sum();
     assert!(scene.sample() >= DiskLevel::Reclaim, "the mark is crossed");
-    let mut freed = Freed { turns: 0, busy: Duration::ZERO };
+    let mut turns = 0;
     while scene.available() < before + used {
-        assert!(freed.turns < 1000, "it never ends");
-        freed.turns += 1;
+        assert!(turns < 1000, "it never ends");
+        turns += 1;
         scene.pass(TICK);
-        freed.busy += timed(|| scene.tick()).0;
+        scene.tick();
     }
-    freed
+    turns
 }
 
 /// Unexpired data deleted under pressure, compared with the missing space.
-pub struct OverReclaimed {
-    pub wanted: u64,
-    pub freed: u64,
+struct OverReclaimed {
+    wanted: u64,
+    freed: u64,
     segment_bytes: u64,
 }
 
 impl OverReclaimed {
     /// Bytes deleted beyond the need, divided by the allowed excess: one segment plus 5 % of the need.
-    pub fn share_of_allowed(&self) -> f64 {
+    fn share_of_allowed(&self) -> f64 {
         let over = self.freed.saturating_sub(self.wanted) as f64;
         over / (self.segment_bytes as f64 + self.wanted as f64 * 0.05)
     }
 }
 
-pub fn over_reclaimed(dir: &Path, partitions: u32, segment_bytes: u64) -> OverReclaimed {
+fn over_reclaimed(dir: &Path, partitions: u32, segment_bytes: u64) -> OverReclaimed {
     let settings = LogSettings { segment_bytes_max: segment_bytes, ..trimmed() };
     let mut scene = Scene::new(dir, partitions, &settings);
     scene.fill();
@@ -212,7 +207,7 @@ pub fn over_reclaimed(dir: &Path, partitions: u32, segment_bytes: u64) -> OverRe
 
 /// Bytes kept by each of 20 logs, after one of them was written 20 times as fast as each of the others. The
 /// writing lasts until all have written more than their share.
-pub fn retained_with_one_hot(dir: &Path) -> Vec<u64> {
+fn retained_with_one_hot(dir: &Path) -> Vec<u64> {
     let mut scene = Scene::new(dir, 20, &trimmed());
     let logs = scene.logs.clone();
     let share = scene.volume.facts().capacity_bytes / 20;
@@ -254,7 +249,7 @@ fn trimmed() -> LogSettings {
 }
 
 /// Jain's index: 1 if all values are equal, 1 / n if one has everything.
-pub fn jain(values: &[u64]) -> f64 {
+fn jain(values: &[u64]) -> f64 {
     let sum: f64 = values.iter().map(|value| *value as f64).sum();
     let squares: f64 = values.iter().map(|value| (*value as f64).powi(2)).sum();
     sum * sum / (values.len() as f64 * squares)
