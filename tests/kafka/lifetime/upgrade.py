@@ -1,11 +1,14 @@
-"""The users of a cluster during the chaos scenario `rolling-upgrade`, which starts this program and replaces the servers.
+"""The users of a cluster during the chaos scenario `rolling-upgrade`.
+
+The scenario starts this program, and replaces the servers.
 
 Usage: python -m lifetime.upgrade EARLIER PRESENT FOLDER CONTROLLERS SERVERS
 
 Each line of the input is an order, which gets the answer `done`:
 
     advance N                  waits until each topic has taken N further records
-    check earlier|present      stops the load, reads all back, and uses both command lines; the servers have this build
+    check earlier|present      stops the load, reads all back, and uses both command lines;
+                               the servers have this build
 """
 
 import sys

@@ -194,7 +194,8 @@ def a_recovered_cluster_has_the_same_logins_and_no_deleted_record(it: Company) -
     await_backup()
     inside_a_batch = [{"name": "kept", "partitions": [{"partition_index": 0, "offset": 2}]}]
     it.connect(ADMIN).ask("DeleteRecords", 2, {"topics": inside_a_batch, "timeout_ms": 10_000})
-    # A deletion waits for the next commits in the back-up, which takes up to two intervals. The third stores it.
+    # A deletion waits for the next commits in the back-up, which takes up to two intervals.
+    # The third stores it.
     for _ in range(3):
         await_backup()
     lists = ("acl list", "user list", "auth show")

@@ -1,4 +1,4 @@
-"""The settings and commands of docs/start/one-machine.md. This module also runs the recipes for a bundled Kafka."""
+"""The settings and commands of docs/start/one-machine.md, and the recipes for a bundled Kafka."""
 
 import contextlib
 import json
