@@ -92,7 +92,7 @@ def rust_client(builds: Path) -> Path:
 
 
 def librdkafka(builds: Path) -> Path:
-    """Builds librdkafka, its tests and its load generator. The crate `rdkafka-sys` has the sources.
+    """Builds librdkafka and its tests. The crate `rdkafka-sys` has the sources.
 
     Some tests need the headers of OpenSSL and RapidJSON, which scripts/kafka-clients installs.
     """
@@ -113,7 +113,7 @@ def librdkafka(builds: Path) -> Path:
     shutil.copytree(Path(crate).parent / "librdkafka", making)
     run(["./configure", *WITHOUT], making, "librdkafka")
     jobs = f"-j{os.cpu_count() or 1}"
-    for part in (["src"], ["src-cpp"], ["tests", "test-runner"], ["examples", "rdkafka_performance"]):
+    for part in (["src"], ["src-cpp"], ["tests", "test-runner"]):
         run(["make", "-s", jobs, "-C", *part], making, "librdkafka")
     return making.rename(ready)
 
@@ -161,11 +161,3 @@ def go_program(builds: Path, sources: Path) -> Path:
     program = builds.absolute() / sources.name
     run(["go", "build", "-buildvcs=false", "-o", str(program), "."], sources, f"the program {sources.name}")
     return program
-
-
-if __name__ == "__main__":
-    # For other scripts: prints the path of the load generator.
-    try:
-        print(librdkafka(Path(sys.argv[1])) / "examples/rdkafka_performance")
-    except Missing as why:
-        sys.exit(str(why))

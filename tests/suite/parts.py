@@ -60,14 +60,12 @@ def proof(*names: str) -> Runner:
     )
 
 
-def with_program(*command: str) -> Runner:
-    """A script that has many cases, and starts servers."""
+def with_program(*command: str, counter: Callable[[int, str], Counts] = count_cases) -> Runner:
+    """A script that starts servers. By default it has many cases."""
 
     def run(_logs: Path) -> Counts:
         build_programs()
-        return run_visibly(
-            Job(command[0], command, count_cases, ROOT, {"PLIMSOLL_BINARY": str(PROGRAM)})
-        ).counts
+        return run_visibly(Job(command[0], command, counter, ROOT, {"PLIMSOLL_BINARY": str(PROGRAM)})).counts
 
     return run
 
@@ -192,6 +190,13 @@ PARTS: Sequence[Part] = (
         EVERY_CHANGE,
     ),
     Part("counts", 7, "no record costs a tenth more than before", counts, EVERY_CHANGE),
+    Part(
+        "bench-smoke",
+        2,
+        "each row of scripts/bench with a tiny input",
+        with_program("scripts/bench", "--smoke", counter=count_one),
+        EVERY_CHANGE,
+    ),
     Part("seeds-new", 25, f"the mixed simulation with {NEW_SEEDS} new seeds", new_seeds, EVERY_CHANGE),
     Part(
         "object-store",

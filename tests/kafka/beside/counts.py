@@ -19,7 +19,7 @@ from client import Missing
 from figures import figure
 
 from .callgrind import CountedCluster, Counts
-from .servers import Clients, Servers, of_plimsoll
+from .servers import Servers, load_program, of_plimsoll
 
 # The counts of the optimised build of the tests, for each kind of processor.
 RECORDED = Path(__file__).with_name("counts.json")
@@ -98,12 +98,12 @@ def count(cluster: CountedCluster, servers: Servers, name: str) -> Counts:
 
 def measure(binary: Path, builds: Path, folder: Path, names: Sequence[str]) -> Table:
     need(valgrind="valgrind", vgdb="valgrind")
-    clients, found = Clients(builds), {}
+    program, found = load_program(builds), {}
     folder.mkdir(exist_ok=True)
     for nodes in sorted({WORKLOADS[name].nodes for name in names}):
         with CountedCluster(binary, folder / f"{nodes}-nodes", nodes, byte_limit=8 << 30) as cluster:
             for name in (name for name in names if WORKLOADS[name].nodes == nodes):
-                counts = dataclasses.asdict(count(cluster, of_plimsoll(clients, cluster), name))
+                counts = dataclasses.asdict(count(cluster, of_plimsoll(program, cluster), name))
                 found[name] = {what: round(value, 1) for what, value in counts.items()}
     return found
 

@@ -1,16 +1,14 @@
 """A running cluster of either kind, and the clients that load it."""
 
 import contextlib
-import functools
 import json
 import os
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from applications.downloads import java
 from builds import go_program
 from oracle import apache
 from testbed.cluster import Cluster
@@ -21,48 +19,38 @@ CLIENT_MAX_S = 200
 Result = dict[str, float]
 
 
-class Clients:
-    """franz-go and the Java client."""
-
-    def __init__(self, builds: Path) -> None:
-        self.go = str(go_program(builds, Path(__file__).parent / "load"))
-        self._builds = builds
-
-    @functools.cached_property
-    def java(self) -> list[str]:
-        # A short run is over before the optimising compiler pays off.
-        return [*java(self._builds, apache.JAVA), "Load"]
+def load_program(builds: Path) -> Path:
+    """Builds our client for both servers, which uses franz-go."""
+    return go_program(builds, Path(__file__).parent / "load")
 
 
 @dataclass(frozen=True)
 class Servers:
     """The processes of a cluster, as one of its listeners shows them."""
 
-    clients: Clients
+    program: Path
     seeds: str
     processes: Sequence[subprocess.Popen[bytes]]
     certs: Path | None = None
 
     def command(self, mode: str, **flags: object) -> list[str]:
-        if mode == "java":
-            return [*self.clients.java, self.seeds, str(flags["topic"]), str(flags["seconds"])]
         flags |= {"seeds": self.seeds, "certs": self.certs or ""}
-        return [self.clients.go, mode, *(f"-{name}={value}" for name, value in flags.items())]
+        return [str(self.program), mode, *(f"-{name.replace('_', '-')}={it}" for name, it in flags.items())]
 
     def load(self, mode: str, **flags: object) -> Result:
-        """Runs a client. `cpu_s` in the result is the processor time of all servers meanwhile."""
-        before = self.processor_s()
+        """Runs the client, and returns its figures."""
         done = subprocess.run(
             self.command(mode, **flags), capture_output=True, text=True, timeout=CLIENT_MAX_S
         )
         if done.returncode:
             raise RuntimeError(f"{mode} {flags} at {self.seeds}: {done.stderr[-2000:]}")
-        return {**json.loads(done.stdout), "cpu_s": self.processor_s() - before}
+        return dict(json.loads(done.stdout))
 
-    def create(self, topic: str, partitions: int, replicas: int) -> None:
+    def create(self, topic: str, partitions: int, replicas: int, *settings: str) -> None:
         """Returns when each partition has taken a record."""
         in_sync = f"min.insync.replicas={max(1, replicas - 1)}"
-        self.load("create", topic=topic, partitions=partitions, replicas=replicas, set=in_sync)
+        joined = ",".join([in_sync, *settings])
+        self.load("create", topic=topic, partitions=partitions, replicas=replicas, set=joined)
 
     def wait_for_nodes(self, nodes: int) -> None:
         """A broker of Kafka opens its port before the others know of it."""
@@ -84,27 +72,27 @@ class Servers:
         return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
-def of_plimsoll(clients: Clients, cluster: Cluster, certs: Path | None = None) -> Servers:
+def of_plimsoll(program: Path, cluster: Cluster) -> Servers:
     """From now on, new topics acknowledge without a sync, as those of Kafka do."""
     cluster.plimsoll("topic", "defaults", "set", "--flush", "os")
-    return Servers(clients, cluster.servers, list(cluster.running.values()), certs)
+    certs = cluster.certs if cluster.tls_flags else None
+    return Servers(program, cluster.servers, list(cluster.running.values()), certs)
 
 
 @contextlib.contextmanager
 def of_kafka(
-    clients: Clients, builds: Path, folder: Path, nodes: int, certs: Path | None = None
-) -> Iterator[tuple[Servers, Servers]]:
-    """Yields the plain listener and, with `certs`, one with TLS. Brokers replicate without TLS."""
+    program: Path, builds: Path, folder: Path, nodes: int, certs: Path | None, more: Mapping[str, object]
+) -> Iterator[Servers]:
+    """With `certs`, clients use TLS. Brokers replicate without it."""
     secure = dict(enumerate(free_ports(nodes), 1))
 
     def settings(node: int, port: int) -> dict[str, object]:
         # The controller keeps its files off the disk of its broker, as ours does.
-        ours: dict[str, object] = {"metadata.log.dir": folder / f"metadata-{node}"}
+        ours: dict[str, object] = {"metadata.log.dir": folder / f"metadata-{node}", **more}
         # Deleted topics must free their space soon. With 0, the scheduler of Kafka spins.
         ours |= {"log.segment.delete.delay.ms": 1000, "file.delete.delay.ms": 1000}
-        ours |= {
-            f"{name}.replication.factor": nodes for name in ("offsets.topic", "share.coordinator.state.topic")
-        }
+        for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic"):
+            ours[f"{topic}.replication.factor"] = nodes
         if certs is None:
             return ours
         store = folder / "servers.pem"
@@ -119,7 +107,7 @@ def of_kafka(
         }
 
     with apache.running(builds, folder, nodes, settings) as brokers:
-        plain = Servers(clients, ",".join(brokers), list(brokers.values()))
+        plain = Servers(program, ",".join(brokers), list(brokers.values()))
         plain.wait_for_nodes(nodes)
         seeds = ",".join(f"127.0.0.1:{port}" for port in secure.values())
-        yield plain, Servers(clients, seeds, plain.processes, certs) if certs else plain
+        yield Servers(program, seeds, plain.processes, certs) if certs else plain

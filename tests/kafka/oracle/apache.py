@@ -23,13 +23,6 @@ FAST_JAVA = (
     "-XX:MaxGCPauseMillis=20",
     "-XX:InitiatingHeapOccupancyPercent=35",
 )
-THREE_COPIES = {
-    "default.replication.factor": 3,
-    "min.insync.replicas": 2,
-    "offsets.topic.replication.factor": 3,
-    "transaction.state.log.replication.factor": 3,
-    "transaction.state.log.min.isr": 2,
-}
 
 
 def class_path(builds: Path, program: str = "kafka_2.13") -> str:

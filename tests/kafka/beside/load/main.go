@@ -30,10 +30,13 @@ var (
 	batch      = flag.Int("batch", 1000000, "bytes of a batch")
 	codec      = flag.String("codec", "none", "")
 	keyed      = flag.Bool("keyed", false, "")
+	keys       = flag.Int("keys", 1<<30, "number of different keys")
+	firstMs    = flag.Int64("first-ms", 0, "time of the first record; each further one is a millisecond later")
 	seconds    = flag.Float64("seconds", 3, "")
 	rate       = flag.Int("rate", 5000, "records a second")
-	count      = flag.Int64("count", 0, "records to read")
-	workers    = flag.Int("workers", 1, "members of a share group")
+	count      = flag.Int64("count", 0, "records to write or to read")
+	clients    = flag.Int("clients", 1, "members of a group, or transactional producers")
+	group      = flag.String("group", "g", "")
 	settings   = flag.String("set", "", "topic settings, K=V,K=V")
 	certs      = flag.String("certs", "", "folder with ca.pem, admin.pem and admin-key.pem; turns TLS on")
 	ctx        = context.Background()
@@ -45,6 +48,14 @@ func must(err error) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
+	}
+}
+
+func until(what string, pause time.Duration, holds func() bool) {
+	for start := time.Now(); !holds(); time.Sleep(pause) {
+		if time.Since(start) > 90*time.Second {
+			must(fmt.Errorf("%s does not end", what))
+		}
 	}
 }
 
@@ -87,7 +98,7 @@ func percentiles(times []time.Duration, into result) result {
 }
 
 func moved(records int64, bytes int, start time.Time) result {
-	return result{"records": records, "bytes": bytes, "mib_s": float64(bytes) / (1 << 20) / time.Since(start).Seconds()}
+	return result{"records": records, "bytes": bytes, "seconds": time.Since(start).Seconds()}
 }
 
 // Creates the topic, and returns when every partition has taken a record.
@@ -110,14 +121,23 @@ func create() result {
 	return result{"seconds": time.Since(start).Seconds()}
 }
 
+func key(number int) []byte {
+	return fmt.Appendf(nil, "key-%08d", number)
+}
+
+// Ends after -count records or after -seconds, whichever comes first.
 func produce() result {
 	c, pool := client(kgo.ProducerLinger(5*time.Millisecond)), values()
-	must(c.ProduceSync(ctx, &kgo.Record{Value: pool[0]}).FirstErr())
+	_, _, err := c.ProducerID(ctx)
+	must(err)
 	start, sent := time.Now(), 0
-	for sent%256 != 0 || time.Since(start).Seconds() < *seconds {
+	for sent < int(*count) && (sent%256 != 0 || time.Since(start).Seconds() < *seconds) {
 		record := &kgo.Record{Value: pool[sent%len(pool)]}
 		if *keyed {
-			record.Key = binary.BigEndian.AppendUint64(nil, uint64(sent))
+			record.Key = key(sent % *keys)
+		}
+		if *firstMs > 0 {
+			record.Timestamp = time.UnixMilli(*firstMs + int64(sent))
 		}
 		c.Produce(ctx, record, func(_ *kgo.Record, err error) { must(err) })
 		sent++
@@ -127,10 +147,14 @@ func produce() result {
 }
 
 func consume() result {
-	c, start, got, bytes := client(kgo.ConsumeTopics(*topic), kgo.FetchMaxWait(500*time.Millisecond)), time.Now(), int64(0), 0
+	return read(client(kgo.ConsumeTopics(*topic), kgo.FetchMaxWait(500*time.Millisecond)), *count, time.Now())
+}
+
+func read(c *kgo.Client, count int64, start time.Time) result {
+	got, bytes := int64(0), 0
 	limited, cancel := context.WithTimeout(ctx, 60*time.Second)
 	defer cancel()
-	for got < *count {
+	for got < count {
 		fetches := c.PollFetches(limited)
 		must(fetches.Err())
 		fetches.EachRecord(func(r *kgo.Record) { got++; bytes += len(r.Value) })
@@ -162,7 +186,7 @@ func latency() result {
 			}
 		})
 	}
-	return percentiles(times[total/5:], result{"records": total, "seconds": *seconds})
+	return percentiles(times[total/5:], result{"records": len(times), "seconds": *seconds})
 }
 
 // Writes and reads numbered records while another program fills the disks.
@@ -218,6 +242,11 @@ func remove() result {
 
 func main() {
 	must(flag.CommandLine.Parse(os.Args[2:]))
-	modes := map[string]func() result{"create": create, "produce": produce, "consume": consume, "latency": latency, "drill": drill, "work": work, "step": step, "fill": fill, "delete": remove}
+	modes := map[string]func() result{
+		"create": create, "delete": remove, "produce": produce, "consume": consume, "latency": latency, "drill": drill,
+		"step": step, "fill": fill,
+		"group-read": groupRead, "group-join": groupJoin, "work": work, "transact": transact, "compact": compact,
+		"ends": ends, "search": search, "populate": populate, "ask": ask,
+	}
 	must(json.NewEncoder(os.Stdout).Encode(modes[os.Args[1]]()))
 }
