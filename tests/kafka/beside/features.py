@@ -192,14 +192,16 @@ def recovery(site: Site, given: Input) -> Result:
 
 def mirror(site: Site, given: Input) -> Result:
     """Copies a topic from this cluster, through Kafka's protocol, to a new one."""
-    topic = site.filled(given)
-    source = ["--from", site.servers.seeds, "--topics", topic.name]
-    with site.another() as target:
+    with site.topic(given.partitions) as name, site.another() as target:
+        topic, source = site.fill(name, given), ["--from", site.servers.seeds, "--topics", name]
 
         def is_complete() -> bool:
             assert process.poll() is None, (target.folder / "commands.log").read_text()[-2000:]
             with contextlib.suppress(RuntimeError):
-                return target.servers.load("ends", topic=topic.name)["records"] == topic.records
+                last_offsets, _ = target.command(
+                    "consume", name, "--from=-1", "--until-end", r"--format=%o\n"
+                )
+                return sum(int(offset) + 1 for offset in last_offsets.split()) == topic.records
             return False
 
         with stopwatch() as result, target.started("mirror", "run", *source) as process:

@@ -66,13 +66,10 @@ PACED = "{rate:,} single records a second, {partitions} partitions"
 def comparison(prefix: str, setup: Setup, syncs: str, writes: str, reads: str, delays: str) -> Iterator[Row]:
     """The last three arguments list keys of `STREAMS`, and for delays numbers of partitions."""
     for key in writes.split():
-        yield Row(
-            f"{prefix}/produce/{key}",
-            setup,
-            partial(streams.produce, syncs=syncs),
-            *STREAMS[key],
-            RATE_AND_COST,
-        )
+        measure = partial(streams.produce, syncs=syncs)
+        # While it syncs each batch, Kafka mostly waits.
+        warms = syncs != "always"
+        yield Row(f"{prefix}/produce/{key}", setup, measure, *STREAMS[key], RATE_AND_COST, warms_kafka=warms)
     for key in reads.split():
         yield Row(f"{prefix}/read/{key}", setup, streams.read, *STREAMS[key], RATE_AND_COST)
     for key in delays.split():
@@ -218,7 +215,7 @@ REQUESTS = {
 GROUP_TOOL = "consumer.group.ConsumerGroupCommand"
 # Our command, that of Kafka if it has one, and a text that their outputs must have.
 COMMANDS = {
-    "health": ("health", "", "ealthy"),
+    "health": ("health", "", "OK"),
     "status": ("cluster status", "", "online"),
     "topic-list": ("topic list", "TopicCommand --list", "{topic}"),
     "topic-describe": ("topic describe topic-0", "TopicCommand --describe --topic topic-0", "{partition}"),

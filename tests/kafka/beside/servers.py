@@ -15,6 +15,8 @@ from testbed.cluster import Cluster
 from testbed.ports import free_ports
 
 CLIENT_MAX_S = 200
+# Deleted topics must free their space soon. With 0, the scheduler of Kafka spins.
+DELETE_DELAY_MS = 1000
 
 Result = dict[str, float]
 
@@ -89,8 +91,9 @@ def of_kafka(
     def settings(node: int, port: int) -> dict[str, object]:
         # The controller keeps its files off the disk of its broker, as ours does.
         ours: dict[str, object] = {"metadata.log.dir": folder / f"metadata-{node}", **more}
-        # Deleted topics must free their space soon. With 0, the scheduler of Kafka spins.
-        ours |= {"log.segment.delete.delay.ms": 1000, "file.delete.delay.ms": 1000}
+        ours |= {"log.segment.delete.delay.ms": DELETE_DELAY_MS, "file.delete.delay.ms": DELETE_DELAY_MS}
+        # A new group waits for further members as long as ours does. Kafka's default is 3 s.
+        ours["group.initial.rebalance.delay.ms"] = 500
         for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic"):
             ours[f"{topic}.replication.factor"] = nodes
         if certs is None:

@@ -19,7 +19,7 @@ from client import Missing
 from testbed.cluster import Cluster
 from testbed.disks import MountError, small_disk
 
-from .servers import CLIENT_MAX_S, Result, Servers, load_program, of_kafka, of_plimsoll
+from .servers import CLIENT_MAX_S, DELETE_DELAY_MS, Result, Servers, load_program, of_kafka, of_plimsoll
 
 # The servers count as quiet when they use less than this share of a core.
 QUIET_SHARE, QUIET_MAX_S = 0.15, 5
@@ -103,6 +103,7 @@ class Site:
         self._cluster = cluster
         self._filled: dict[Input, FilledTopic] = {}
         self._numbers = itertools.count()
+        self._removes_files_at = 0.0
 
     @property
     def cluster(self) -> Cluster:
@@ -125,6 +126,7 @@ class Site:
             yield name
         finally:
             self.servers.load("delete", topic=name)
+            self._removes_files_at = time.monotonic() + (DELETE_DELAY_MS / 1000 if self.is_kafka else 0)
 
     def fill(self, topic: str, given: Input) -> FilledTopic:
         first_ms = time.time_ns() // 10**6 + 1
@@ -147,6 +149,8 @@ class Site:
 
     def until_quiet(self) -> None:
         """Earlier work, such as the removal of a topic, must not count for the next row."""
+        if self.is_timed:
+            time.sleep(max(self._removes_files_at - time.monotonic(), 0))
         ends, pause = time.monotonic() + QUIET_MAX_S, 0.1
         while self.is_timed and time.monotonic() < ends:
             before = self.servers.processor_s()

@@ -87,6 +87,7 @@ class Table:
                 if site.is_kafka and setup.warm_s:
                     self._warm(site, [row for row in self._rows_of(KAFKA, rows) if row.warms_kafka])
                 site.is_timed = not self._plan.is_smoke
+                site.until_quiet()
             # Kafka does not survive small disks.
             rounds = 1 if setup.disk_mib else self._plan.rounds
             for row, number in itertools.product(rows, range(rounds)):
@@ -136,6 +137,8 @@ class Table:
             return
         try:
             result = row.measure(site, row.given)
+            # What these servers still do would count for the other ones.
+            site.until_quiet()
             figures = ", ".join(f"{rounded(figure.of(result))} {figure.unit}" for figure in row.figures)
         except Exception as error:
             cell.has_failed = True

@@ -58,7 +58,7 @@ func search() result {
 func compact() result {
 	c, writer, start := admin(), client(), time.Now()
 	var changes []kadm.AlterConfig
-	for name, setting := range map[string]string{"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"} {
+	for name, setting := range map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "1", "min.cleanable.dirty.ratio": "0"} {
 		changes = append(changes, kadm.AlterConfig{Name: name, Value: &setting})
 	}
 	must(value(c.AlterTopicConfigs(ctx, changes, *topic))[0].Err)
