@@ -19,6 +19,7 @@ LIMIT_S = 240
 # Time for a job to remove its mounts and servers after SIGTERM.
 CLEAN_UP_S = 10
 LOOK_AGAIN_S = 0.005
+PROGRESS_EVERY_S = 30.0
 FAILURE_LINES = 60
 BEGAN = time.monotonic()
 
@@ -96,6 +97,7 @@ def run_jobs(jobs: Sequence[Job], slots: int, logs: Path) -> list[Finished]:
     waiting = list(reversed(jobs))
     running: list[Running] = []
     results: list[Finished] = []
+    told_at = time.monotonic()
     try:
         while waiting or running:
             used = sum(process.job.slots for process in running)
@@ -109,6 +111,10 @@ def run_jobs(jobs: Sequence[Job], slots: int, logs: Path) -> list[Finished]:
                 if result := process.finished():
                     running.remove(process)
                     results.append(result)
+            if running and time.monotonic() >= told_at + PROGRESS_EVERY_S:
+                told_at = time.monotonic()
+                failed = sum(result.counts.failed > 0 for result in results)
+                say(f"{len(results)} of {len(jobs)} jobs done, {failed} failed; oldest: {running[0].job.name}")
     finally:
         for process in running:
             process.stop()

@@ -5,6 +5,7 @@ import io
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import kinds
 import machine
@@ -92,6 +93,12 @@ class JobTest(unittest.TestCase):
             self.shell("alone", "test -e a-done -a -e b-done", slots=kinds.ALONE),
         ]
         self.assertEqual(total(run_jobs(jobs, 3, self.folder)), Counts(passed=3))
+
+    def test_a_long_run_shows_its_progress(self) -> None:
+        jobs = [self.shell("fails", "false"), self.shell("slow", "sleep 0.3")]
+        with mock.patch("jobs.PROGRESS_EVERY_S", 0):
+            run_jobs(jobs, 1, self.folder)
+        self.assertIn("1 of 2 jobs done, 1 failed; oldest: slow", self.said.getvalue())
 
     def test_a_job_that_hangs_fails_and_keeps_its_log(self) -> None:
         jobs = [self.shell("hangs", "sleep 600", limit_s=0), self.shell("passes", "true")]
