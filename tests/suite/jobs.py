@@ -114,7 +114,9 @@ def run_jobs(jobs: Sequence[Job], slots: int, logs: Path) -> list[Finished]:
             if running and time.monotonic() >= told_at + PROGRESS_EVERY_S:
                 told_at = time.monotonic()
                 failed = sum(result.counts.failed > 0 for result in results)
-                say(f"{len(results)} of {len(jobs)} jobs done, {failed} failed; oldest: {running[0].job.name}")
+                say(
+                    f"{len(results)} of {len(jobs)} jobs done, {failed} failed; oldest: {running[0].job.name}"
+                )
     finally:
         for process in running:
             process.stop()

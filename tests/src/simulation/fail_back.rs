@@ -14,7 +14,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use plimsoll_client::{Client, ConsumedRecord, Record, StartAt, TopicConfig};
 use plimsoll_mirror::{Kind, Mirror, MirrorError, Selection, SourceSettings, promote_by_force};
 use plimsoll_proto::ids::{Offset, PartitionId};
@@ -318,11 +317,10 @@ impl Sites<'_> {
             result = Box::pin(self.promote(&self.b, &self.a)) => result?,
             never = Box::pin(keep_running(self.observer, || self.mirror(&self.b, &self.a))) => never,
         }
-        let jobs =
-            async |client: &Client| -> Result<(Vec<(Offset, Option<Bytes>)>, Option<Offset>), Problem> {
-                let records = read(client, JOBS).await?.into_iter().map(|it| (it.offset, it.value)).collect();
-                Ok((records, commit(client, WORKER, JOBS).await?))
-            };
+        let jobs = async |client: &Client| -> Result<(Vec<_>, Option<Offset>), Problem> {
+            let records = read(client, JOBS).await?.into_iter().map(|it| (it.offset, it.value)).collect();
+            Ok((records, commit(client, WORKER, JOBS).await?))
+        };
         let (back, before) = (jobs(a).await?, jobs(b).await?);
         if back == before { Ok(()) } else { Err(format!("A has the jobs {back:?}, but B {before:?}").into()) }
     }
