@@ -193,6 +193,10 @@ impl PartitionLog {
         Offsets::new(self.log_start, self.high_watermark, self.log_end(), self.durability.end())
     }
 
+    pub(crate) fn trimmed_by(&self) -> Option<TrimmedBy> {
+        self.trimmed_by
+    }
+
     pub(crate) fn producers(&self) -> &Producers {
         &self.producers
     }

@@ -90,13 +90,6 @@ impl Tracked {
         self.fill_bytes_per_s = blend(self.fill_bytes_per_s, std::mem::take(&mut self.stored_bytes), since);
     }
 
-    /// Retention has deleted the records before `to`. Those before `unread_from` were read, although the surveys may not have the commits yet.
-    pub(crate) fn expire(&mut self, to: Offset, unread_from: Option<Offset>) {
-        if unread_from.is_none_or(|unread| to > unread) {
-            self.expired_to = to;
-        }
-    }
-
     /// A consumer has asked for a deleted record.
     pub(crate) fn refuse_read(&mut self, from: Offset, log_start: Offset) {
         if self.refused.len() < REFUSED_MAX && self.refused.iter().all(|read| read.start != from.get()) {
@@ -183,16 +176,6 @@ mod tests {
     use super::*;
 
     const PAUSE: Duration = Duration::from_secs(5);
-
-    #[test]
-    fn a_deletion_of_read_records_proves_no_loss() {
-        let at = |offset| Offset::new(offset).unwrap();
-        for (unread_from, expired_to) in [(None, 50), (Some(49), 50), (Some(50), 0)] {
-            let mut tracked = Tracked::new(Arc::default());
-            tracked.expire(at(50), unread_from.map(at));
-            assert_eq!(tracked.expired_to, at(expired_to), "{unread_from:?}");
-        }
-    }
 
     #[test]
     fn a_steady_rate_is_found_within_minutes_and_forgotten_as_fast() {

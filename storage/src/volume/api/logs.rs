@@ -37,6 +37,11 @@ impl Volume {
         self.partitions.logs.get(partition).map(|entry| entry.log().checkpoint_file().durable_start())
     }
 
+    /// The decision that last moved the start of a log.
+    pub fn trimmed_by(&self, partition: &PartitionId) -> Option<TrimmedBy> {
+        self.partitions.logs.get(partition)?.log().trimmed_by()
+    }
+
     /// The end of each open partition. Much cheaper than [`Self::log`] for each.
     pub fn log_ends(&self) -> impl Iterator<Item = (&PartitionId, Offset)> {
         let stores = self.partitions.stores.iter().map(|(id, store)| (id, store.view().log_end));

@@ -315,7 +315,20 @@ impl Aftermath<'_> {
         let image = self.observer.client.metadata();
         let names = image.topics.values().map(|topic| topic.name.as_str());
         let mut side_topics = names.filter(|name| ![RUNAWAY, CAPPED, KEYED].contains(name));
-        self.has_stopped(node, RUNAWAY) && side_topics.any(|topic| self.has_stopped(node, topic))
+        self.has_stopped(node, RUNAWAY)
+            && (side_topics.any(|topic| self.has_stopped(node, topic)) || self.is_crowded(node))
+    }
+
+    /// True if the node is full, and the quarter of its last room that a flood leaves has less than one new segment for each log.
+    fn is_crowded(&self, node: u32) -> bool {
+        const NEW_SEGMENT_BYTES: u64 = 12 << 10;
+        let told = self.observer.told.borrow();
+        let handle = u8::try_from(node).ok().and_then(|node| told.machines.nodes.get(&Node::Spu(node)));
+        handle.into_iter().flat_map(|handle| handle.volume_facts()).any(|facts| {
+            let left = facts.throttle_enter_bytes.saturating_sub(facts.read_only_enter_bytes) / 4;
+            facts.free_bytes <= facts.read_only_enter_bytes
+                && left < u64::from(facts.replicas) * NEW_SEGMENT_BYTES
+        })
     }
 
     fn has_stopped(&self, node: u32, topic: &str) -> bool {

@@ -13,6 +13,10 @@ const APART: u64 = 0x636c_6f63_6b73_2e2e;
 const EVERY: u64 = 4;
 /// Sizes of the steps in seconds, from minutes to days.
 const STEPS: [u64; 4] = [10 * 60, 3600, 24 * 3600, 10 * 24 * 3600];
+/// Time by which the wall clocks have voted.
+const FORMED_BY: Duration = Duration::from_secs(3);
+/// Less than the default limit for the timestamps of records.
+const BEHIND_S_MAX: i64 = -50 * 60;
 
 /// Returns the random source for these faults. `None` if the run has none.
 pub(super) fn clocks(seed: u64) -> Option<Random> {
@@ -35,4 +39,14 @@ pub(super) fn add(random: &Random, faults: &mut Vec<(Duration, Fault)>) {
         faults.push((random.jitter(LAST), Fault::SetClock(node, seconds)));
     }
     faults.sort_by_key(|(at, _)| *at);
+    // If two clocks are wrong so early, the cluster may never get a time. A node that is an hour behind then rightly refuses the
+    // records of punctual producers.
+    let early = faults.iter().filter(|(at, fault)| *at < FORMED_BY && matches!(fault, Fault::SetClock(..)));
+    if early.count() > 1 {
+        for (_, fault) in faults {
+            if let Fault::SetClock(Node::Spu(_), seconds) = fault {
+                *seconds = BEHIND_S_MAX.max(*seconds);
+            }
+        }
+    }
 }

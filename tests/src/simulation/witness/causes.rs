@@ -126,12 +126,12 @@ async fn fill_slowly(observer: &Observer) -> Result<(), Problem> {
     // The planner would make room.
     let moves = observer.client.admin().moves();
     moves.pause(true).await?;
-    disk.take_bytes(facts()?.free_bytes.saturating_sub(facts()?.reclaim_enter_bytes));
     while !fires(observer, "RECLAIM_CANNOT_KEEP_UP").await? {
         if facts()?.level() == DiskLevel::ReadOnly {
             return Err("the disk has filled for minutes, and its refusal is the first page".into());
         }
-        disk.take_bytes(BYTES_PER_S);
+        // The node may still be removing the topic of an earlier phase.
+        disk.take_bytes(disk.available_bytes().saturating_sub(facts()?.reclaim_enter_bytes).max(BYTES_PER_S));
         observer.host.clock.sleep(SECOND).await;
     }
     disk.release();

@@ -136,8 +136,7 @@ impl DiskWatch {
                     self.levels.reclaimed(bytes);
                     logs.context().meter().reclaimed(reason, bytes);
                     if let Some(mut local) = logs.local(&partition) {
-                        let replica = local.replica_mut();
-                        replica.tracked.expire(to, replica.settings.unread_from);
+                        local.replica_mut().tracked.expired_to = to;
                     }
                     tracing::debug!(%partition, %from, %to, bytes, ?reason, "the node deleted records");
                 }

@@ -8,7 +8,7 @@ use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::group::EXPECTED;
 use plimsoll_proto::v1::GroupObstacle;
-use plimsoll_storage::log::LogView;
+use plimsoll_storage::log::{LogView, TrimmedBy};
 
 use super::ages::OldRecords;
 use super::kept_sizes::{KeptSizes, bytes_of};
@@ -118,12 +118,13 @@ impl Lags {
             return Some(lag);
         }
         let committed_ms = Some(commit.committed_ms).filter(|ms| *ms > 0);
+        let may_have_lost = deletes && !has_waited_for(logs, partition, &commit.group);
         let seen = Sighting {
             position: commit.offset.get(),
             commit_age: Duration::from_millis(
                 committed_ms.map_or(0, |ms| logs.context().cluster_ms().saturating_sub(ms)),
             ),
-            deleted_to: if deletes { start.min(end).get() } else { 0 },
+            deleted_to: if may_have_lost { start.min(end).get() } else { 0 },
             expired_to: replica.tracked.expired_to.get(),
             end: end.get(),
             high_watermark: log.high_watermark.get(),
@@ -135,7 +136,8 @@ impl Lags {
             .entry((*partition, commit.group.clone()))
             .or_insert_with(|| Watched { watch: GroupWatch::new(&seen, now), surveyed_at: now });
         watched.surveyed_at = now;
-        let risk = watched.watch.judge(&seen, if deletes { &replica.tracked.refused } else { &[] }, now);
+        let risk =
+            watched.watch.judge(&seen, if may_have_lost { &replica.tracked.refused } else { &[] }, now);
         logs.context().shared.meter.commits.count_lost(&commit.group, risk.newly_lost_records);
         let here = watched.watch.is_stopped().then(|| obstacle_at(logs, partition, &log, next));
         let obstacle = commit.obstacle.max(here.unwrap_or_default());
@@ -156,6 +158,17 @@ impl Lags {
         }
         surveyed.max(self.old_records.age(logs, &commit.group, commit.partition, next).unwrap_or_default())
     }
+}
+
+/// True if the log starts where a limit that waits for this group has put it. The group has then read the deleted records, even
+/// if the surveys do not have its last commit yet.
+fn has_waited_for(logs: &LocalLogs, partition: &PartitionId, group: &str) -> bool {
+    let image = logs.context().image();
+    let waits = image.topics.get(&partition.topic_id).is_some_and(|topic| {
+        topic.config.is_some_and(|config| config.keeps_unread)
+            && (topic.named_groups().is_empty() || topic.waits_for(group))
+    });
+    waits && matches!(logs.volume().trimmed_by(partition), Some(TrimmedBy::Size | TrimmedBy::OtherCopy))
 }
 
 /// The reason why a group has stopped at `next`, as far as the log shows one.
