@@ -178,7 +178,7 @@ pub(crate) enum Work {
 /// The thread that copies the records of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Copier {
-    /// That of the caller, unless the read is small.
+    /// The thread of the caller, unless the read is small.
     Caller,
     Worker,
     /// The caller has waited for the memory of the answer, and holds it.
