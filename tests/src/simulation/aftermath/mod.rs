@@ -28,6 +28,7 @@ use plimsoll_advice::moves::MovePlan;
 use plimsoll_client::{Acks, Record, StartAt, TransactionalProducer};
 use plimsoll_history::{Trouble, Victim};
 use plimsoll_proto::v1::AlterTopicRequest;
+use plimsoll_proto::v1::SpuState;
 use plimsoll_storage::fs::memory::MemoryDisk;
 
 use self::events::Events;
@@ -44,6 +45,8 @@ use super::witness;
 
 /// Longest time until a partition with room takes records. The time in which a volume is held back comes on top.
 const PROGRESS_MAX: Duration = Duration::from_secs(30);
+/// The controllers wait for 39 s while many nodes are silent.
+const OFFLINE_WITHIN: Duration = Duration::from_secs(45);
 /// Deadline of a record that tests a partition.
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// Time in which the nodes notice the new sizes of their disks.
@@ -112,6 +115,7 @@ impl Aftermath<'_> {
         }
         // From now on the disks show whether they are short of room.
         self.observer.told.borrow_mut().witness.lasting.remove(&Trouble::Room);
+        self.await_offline().await?;
         let mut refusing = self.await_progress().await?;
         if !refusing.is_empty() && self.plan.added != Added::Nothing {
             self.observer.line(format!("room is added for {refusing:?}"));
@@ -220,6 +224,16 @@ impl Aftermath<'_> {
 
 /// The checks.
 impl Aftermath<'_> {
+    /// A dead node keeps its place for longer if an earlier phase has just silenced another one.
+    async fn await_offline(&self) -> Result<(), Problem> {
+        let Some(dead) = self.plan.dead else { return Ok(()) };
+        let is_offline = || {
+            let image = self.observer.client.metadata();
+            image.spus.values().any(|spu| spu.spu_id == u32::from(dead) && spu.state() == SpuState::Offline)
+        };
+        self.observer.wait_for("the dead node is offline", OFFLINE_WITHIN, is_offline).await
+    }
+
     /// Waits until all partitions with room have taken a record. Returns the others that refuse one.
     async fn await_progress(&self) -> Result<BTreeSet<Target>, Problem> {
         let all = self.targets();

@@ -143,11 +143,10 @@ async fn reject_on_full_disk(observer: &Observer, rejected: BTreeSet<u64>) -> Re
             .collect()
     };
     Box::pin(begin(observer)).await?;
-    // Other topics may spill. The letters would get that room, and would not wait.
-    let may_spill = observer.client.metadata().object_store.is_some();
+    // Other topics may spill or be trimmed. The letters would get that room, and would not wait.
     for disk in &disks {
         disk.take_all_bytes();
-        disk.set_greedy(may_spill);
+        disk.set_greedy(true);
     }
     witness::await_named(observer, async || vec![Victim::Partition(LETTERS.to_owned(), 0)]).await?;
     let verdict = |offset| if rejected.contains(&offset) { Verdict::Reject } else { Verdict::Accept };
