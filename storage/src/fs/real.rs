@@ -419,7 +419,10 @@ impl DiskFile for RealFile {
         let taken = match rustix::io::pwritev(&self.fd, &parts, offset) {
             Ok(taken) => taken,
             Err(Errno::INTR) => 0,
-            Err(errno) => return Err(self.write_error(errno, 0, pieces.iter().map(|it| it.len()).sum())),
+            Err(errno) => {
+                let asked = pieces.iter().map(|piece| piece.len()).sum();
+                return Err(self.write_error(errno, 0, asked));
+            }
         };
         let mut at = 0;
         for piece in pieces {

@@ -40,7 +40,8 @@ impl PlacedBatch {
     }
 
     pub(crate) fn appended(&self, log_end: Offset) -> Appended {
-        let (base_offset, end_offset) = (self.header.base_offset, self.header.end_offset());
+        let base_offset = self.header.base_offset;
+        let end_offset = self.header.end_offset();
         Appended { base_offset, end_offset, log_end, duplicate: false }
     }
 }
@@ -55,7 +56,8 @@ impl PartitionLog {
         epoch: LeaderEpoch,
         (now, wall_ms, capacity_bytes): (Duration, u64, u64),
     ) -> Option<PlacedBatch> {
-        let (header, active) = (batch.header(), self.segments.active());
+        let header = batch.header();
+        let active = self.segments.active();
         let behind = |last: &PlacedBatch| (last.header.end_offset(), last.position + last.size());
         let (offset, position) = queued.last().map_or((self.log_end(), active.size), behind);
         let bytes = position - active.size + batch.size();
@@ -80,7 +82,7 @@ impl PartitionLog {
     fn is_next_of_its_producer(&self, queued: &[PlacedBatch], batch: &CheckedBatch) -> bool {
         let Some(sequence) = batch.header().producer else { return true };
         let mut sequences =
-            queued.iter().filter_map(|it| Some((it.header.producer?, it.header.record_count)));
+            queued.iter().filter_map(|earlier| Some((earlier.header.producer?, earlier.header.record_count)));
         match sequences.rfind(|(last, _)| last.id == sequence.id) {
             Some((last, records)) => {
                 last.epoch == sequence.epoch && last.base.advance(records) == sequence.base

@@ -318,7 +318,8 @@ impl Sites<'_> {
             never = Box::pin(keep_running(self.observer, || self.mirror(&self.b, &self.a))) => never,
         }
         let jobs = async |client: &Client| -> Result<(Vec<_>, Option<Offset>), Problem> {
-            let records = read(client, JOBS).await?.into_iter().map(|it| (it.offset, it.value)).collect();
+            let records = read(client, JOBS).await?;
+            let records = records.into_iter().map(|record| (record.offset, record.value)).collect();
             Ok((records, commit(client, WORKER, JOBS).await?))
         };
         let (back, before) = (jobs(a).await?, jobs(b).await?);

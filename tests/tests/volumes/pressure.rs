@@ -47,7 +47,8 @@ fn pressure_deletes_little_more_than_was_short() {
         let Some(rig) = disk("over-reclaim") else { return };
         let found = over_reclaimed(&rig.path(), partitions, segment_bytes);
         assert!(found.freed >= found.wanted, "room was made");
-        let (freed, wanted) = (found.freed, found.wanted);
+        let freed = found.freed;
+        let wanted = found.wanted;
         assert!(
             found.share_of_allowed() <= 1.0,
             "{freed} bytes went, {wanted} were short, {partitions} logs"

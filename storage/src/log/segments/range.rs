@@ -55,7 +55,8 @@ impl Hints {
 impl Places {
     /// A reader has moved from the start of `span` to `end`.
     fn note(&mut self, span: &Span, end: Expect) {
-        let own = self.ends.iter().position(|it| it.is_some_and(|it| it.offset == span.start.offset));
+        let is_start = |hint: Expect| hint.offset == span.start.offset;
+        let own = self.ends.iter().position(|hint| hint.is_some_and(is_start));
         let at = own.unwrap_or_else(|| {
             self.next = (self.next + 1) % HINTS;
             self.next

@@ -143,7 +143,8 @@ pub(crate) fn begin(logs: &mut Logs, cx: &mut Context) {
             continue;
         }
         let share = (logs.writes.bytes / saturate::<u64>(LANES)).max(LANE_BYTES_MIN);
-        let (mut writes, mut bytes) = (Vec::new(), 0);
+        let mut writes = Vec::new();
+        let mut bytes = 0;
         while bytes < share
             && let Some(partition) = logs.writes.waiting.pop_front()
         {

@@ -104,7 +104,10 @@ fn a_failed_write_refuses_the_whole_queue_and_leaves_no_byte() {
     faults.arm(Fault { kind: FaultKind::ShortWrite, call: 4, then: Then::Works });
     volume.job_done(job.run().unwrap());
     let refused = results(&mut volume);
-    assert!(refused.len() == 3 && refused.iter().all(|it| matches!(it, Err(AppendError::OutOfSpace(_)))));
+    assert_eq!(refused.len(), 3);
+    for result in refused {
+        assert!(matches!(result, Err(AppendError::OutOfSpace(_))), "{result:?}");
+    }
     drop(volume);
     assert_eq!(added(&open(shared(&memory), S).0, 0), 0);
 }

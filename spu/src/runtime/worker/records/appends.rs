@@ -176,7 +176,8 @@ impl Appends {
             if batches.is_empty() {
                 self.being_written.remove(&partition);
             }
-            let leads = logs.leader(&partition).is_some_and(|it| it.term().epoch == queued.job.leader_epoch);
+            let epoch = logs.leader(&partition).map(|leader| leader.term().epoch);
+            let leads = epoch == Some(queued.job.leader_epoch);
             match result {
                 Ok(appended) if leads => self.await_ack(logs, accounts, acks, queued, appended),
                 Ok(_) => {
