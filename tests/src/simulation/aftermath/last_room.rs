@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use plimsoll_client::{CleanupPolicy, Offset, Producer, Record, TopicConfig};
+use plimsoll_client::{CleanupPolicy, Offset, Producer, Record, SpuId, TopicConfig};
 use plimsoll_host::Random;
 use plimsoll_proto::v1::VolumeFacts;
 use plimsoll_storage::fs::memory::MemoryDisk;
@@ -113,6 +113,8 @@ impl Trial<'_> {
         let client = &self.observer.client;
         client.admin().create_topic(&name, config).await?;
         place(self.observer, &name, &self.nodes, async || Ok(())).await?;
+        // A move keeps a leader that stays among the replicas.
+        client.admin().elect_leader(&name, 0, Some(SpuId(self.nodes[0].into())), false, false).await?;
         let producer = client.producer(&name).deadline(PATIENCE).build().await?;
         Ok(WrittenTopic { name, producer, start: 0, end: 0 })
     }
