@@ -13,6 +13,10 @@ use plimsoll_host::net::{Accept, Io, NetFuture, Network, Provider};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
+/// The HTTP/2 frame with which a client closes its connection. The digest leaves it out: tonic keeps services in a hash map, so a
+/// server that is dropped closes its own connections in a random order.
+const CLIENT_GOES_AWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
 thread_local! {
     /// Digest of all bytes that the hosts of this thread's run have sent, in order.
     static SENT: RefCell<DefaultHasher> = RefCell::default();
@@ -101,10 +105,12 @@ impl AsyncRead for Watched {
 impl AsyncWrite for Watched {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
-        SENT.with_borrow_mut(|sent| {
-            self.peer.hash(sent);
-            sent.write_u32(crc32c::crc32c(&bytes[..written]));
-        });
+        if bytes != CLIENT_GOES_AWAY {
+            SENT.with_borrow_mut(|sent| {
+                self.peer.hash(sent);
+                sent.write_u32(crc32c::crc32c(&bytes[..written]));
+            });
+        }
         Poll::Ready(Ok(written))
     }
 
