@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use plimsoll_client::{
-    AdminError, Client, GroupError, ListOffsetsResponse, MetadataImage, PartitionId, Refusal, TopicId,
+    AdminError, Client, GroupError, ListOffsetsResponse, MetadataImage, PartitionId, Refusal, SpuId, TopicId,
 };
 use plimsoll_host::Host;
 use plimsoll_proto::access::Resource;
@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use crate::jobs::{self, Jobs};
 use crate::lags::Unread;
+use crate::sizes::{self, Sizes};
 use crate::words::counted;
 use crate::{ChangeSummary, PlanError, stops};
 
@@ -158,13 +159,14 @@ pub async fn delete(
 /// The groups that read a topic, or have offsets in it. Leaves out those that do not answer.
 pub async fn of_topic(client: &Client, host: &Host, topic: TopicId) -> Result<Vec<Described>, GroupError> {
     let names: Vec<String> = client.list_served_groups().await?.into_iter().map(|info| info.group).collect();
-    let ask = |name: String| async move { describe_in(client, host, &name, Some(topic)).await.ok() };
+    let known = &sizes::ask(client, host, Some(topic)).await;
+    let ask = |name: String| async move { describe_in(client, host, &name, Some(topic), known).await.ok() };
     let groups: Vec<_> = stream::iter(names).map(ask).buffered(AT_ONCE).collect().await;
     Ok(groups.into_iter().flatten().filter(|group| !group.offsets.is_empty()).collect())
 }
 
 pub async fn describe(client: &Client, host: &Host, group: &str) -> Result<Described, GroupError> {
-    describe_in(client, host, group, None).await
+    describe_in(client, host, group, None, &Sizes::default()).await
 }
 
 /// As [`describe`]. For a share group, it also asks every node for its counts.
@@ -179,11 +181,13 @@ pub async fn describe_with_jobs(client: &Client, host: &Host, group: &str) -> Re
     Ok(described)
 }
 
-async fn describe_in(
+/// Describes a group in one topic or all. Asks only for the ends of those partitions that `known` lacks.
+pub async fn describe_in(
     client: &Client,
     host: &Host,
     group: &str,
     only: Option<TopicId>,
+    known: &Sizes,
 ) -> Result<Described, GroupError> {
     let described = client.group(group).describe().await?;
     let mut owners: BTreeMap<PartitionId, String> = BTreeMap::new();
@@ -229,7 +233,13 @@ async fn describe_in(
     all.retain(|it| {
         only.is_none_or(|topic| it.topic_id == topic) && client.metadata().partition(it).is_some()
     });
-    let ask = |partition| async move { (partition, ends(client, host, partition).await) };
+    let ask = |partition| async move {
+        let leader = client.metadata().partition(&partition).map(|info| SpuId(info.leader));
+        match leader.and_then(|leader| known.ends_at(partition, leader)) {
+            None => (partition, ends(client, host, partition).await),
+            found => (partition, found),
+        }
+    };
     for (partition, ends) in stream::iter(all).map(ask).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
         let at = committed.get(&partition).copied();
         let next = |ends: ListOffsetsResponse| at.map_or(ends.log_start, |(offset, _)| offset);

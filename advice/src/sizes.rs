@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_client::{
-    Cleaning, Client, ConsumeError, LogSize, LogsOfTopic, NodeError, PartitionId, SpuId, StartAt, TopicId,
+    Cleaning, Client, ConsumeError, ListOffsetsResponse, LogSize, LogsOfTopic, NodeError, PartitionId, SpuId,
+    StartAt, TopicId,
 };
 use plimsoll_host::Host;
 use plimsoll_proto::v1::SpuState;
@@ -116,6 +117,14 @@ impl Sizes {
         }
     }
 
+    /// The ends of a partition, if this node has answered as its leader.
+    pub(crate) fn ends_at(&self, partition: PartitionId, leader: SpuId) -> Option<ListOffsetsResponse> {
+        let mut copies = self.copies.get(&partition)?.iter();
+        let copy = copies.find(|copy| copy.spu == leader && copy.log.records_end.is_some())?;
+        let LogSize { log_start, high_watermark, records_end, .. } = copy.log;
+        Some(ListOffsetsResponse { log_start, high_watermark, records_end, ..Default::default() })
+    }
+
     /// Size of a partition according to its leader. If the leader did not answer, according to the copy with
     /// the highest high watermark. `None` if no copy is known.
     pub fn of(&self, partition: PartitionId, leader: Option<SpuId>) -> Option<Size> {
@@ -183,6 +192,10 @@ mod tests {
         assert_eq!(known(Some(SpuId(1))), Some((5, 100, 302)));
         assert_eq!(known(None), Some((8, 200, 302)), "the one that knows most");
         assert_eq!(sizes.of(PartitionId { index: 0, ..partition }, None), None);
+        assert_eq!(sizes.ends_at(partition, SpuId(1)), None, "it has not answered as the leader");
+        sizes.add(SpuId(6), &Bytes::from_static(b"c"), logs(LogSize { records_end: Some(6), ..log(7, 0) }));
+        assert_eq!(sizes.ends_at(partition, SpuId(6)).and_then(|ends| ends.records_end), Some(6));
+        assert_eq!(sizes.ends_at(partition, SpuId(2)), None, "a former leader does not count");
         sizes.silent.extend([SpuId(3), SpuId(4)]);
         assert!(sizes.missing(|_| true).starts_with("spus 3, 4 do not answer"));
         assert!(sizes.missing(|spu| spu == SpuId(4)).starts_with("spu 4 does not answer"));

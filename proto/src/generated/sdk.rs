@@ -9359,6 +9359,9 @@ pub struct LogSize {
     /// Absent unless the topic has `remote_storage`. `log_start` then counts the records in the object store, too.
     #[prost(message, optional, tag = "9")]
     pub remote: ::core::option::Option<RemoteSize>,
+    /// As in `ListOffsetsResponse`. Absent unless this replica leads and knows its end.
+    #[prost(uint64, optional, tag = "10")]
+    pub records_end: ::core::option::Option<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]

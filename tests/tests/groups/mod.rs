@@ -177,6 +177,12 @@ async fn two_members_read_each_record_once_and_a_third_goes_on_where_they_were()
     assert_eq!(reset.code, Some(0), "{reset:?}");
     let again = cluster.command(&["consume", "t", "--group", "g", "--count", "2100"]).await?;
     assert_eq!((again.code, again.stdout.lines().count()), (Some(0), 2100), "{}", again.stderr);
+    let mut producer = client.transactional_producer("one").build().await?;
+    producer.send("t", Record::new("last")).await?;
+    producer.commit().await?;
+    let list = cluster.command(&["group", "list", "-o", "json"]).await?;
+    let document: serde_json::Value = serde_json::from_str(&list.stdout)?;
+    assert_eq!(document["groups"][0]["lag"], 1, "the marker of a transaction is no lag");
     let delete = cluster.command(&["group", "delete", "g"]).await?;
     assert_eq!(delete.code, Some(0), "{delete:?}");
     let gone = cluster.command(&["group", "describe", "g"]).await?;

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use plimsoll_advice::groups::{self, Described, describe, describe_with_jobs};
+use plimsoll_advice::groups::{self, Described, describe_in, describe_with_jobs};
 use plimsoll_advice::jobs::Jobs;
 use plimsoll_advice::reset::{self, NewOffset, ResetTo, Wanted};
+use plimsoll_advice::sizes::{self, Sizes};
 use plimsoll_client::{Client, GroupError, GroupInfo};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
@@ -149,10 +150,13 @@ pub(crate) async fn run(command: GroupCommand, host: &Host) -> Outcome {
             let found = client.list_served_groups().await?;
             let missing = groups::unserved(&client.metadata());
             let mut groups = Vec::with_capacity(found.len());
+            let known = sizes::ask(&client, host, None).await;
             let ends = host.clock.now() + LAGS_WAIT_MAX;
             for part in found.chunks(AT_ONCE) {
                 let wait_max = LAG_WAIT_MAX.min(ends.saturating_sub(host.clock.now()));
-                groups.extend(join_all(part.iter().map(|info| listed(&client, host, info, wait_max))).await);
+                groups.extend(
+                    join_all(part.iter().map(|info| listed(&client, host, info, &known, wait_max))).await,
+                );
             }
             let now = host.clock.wall_ms();
             print(args.show, &Groups { groups, missing }, |groups| list_table(groups, now))
@@ -168,8 +172,8 @@ pub(crate) async fn run(command: GroupCommand, host: &Host) -> Outcome {
     }
 }
 
-async fn listed(client: &Client, host: &Host, info: &GroupInfo, wait_max: Duration) -> Listed {
-    let described = host.clock.timeout(wait_max, describe(client, host, &info.group)).await;
+async fn listed(client: &Client, host: &Host, info: &GroupInfo, known: &Sizes, wait_max: Duration) -> Listed {
+    let described = host.clock.timeout(wait_max, describe_in(client, host, &info.group, None, known)).await;
     Listed {
         group: info.group.clone(),
         members: info.members,

@@ -19,7 +19,7 @@ use crate::runtime::worker::accounts::guards::guards;
 use crate::runtime::worker::accounts::spill::Spill;
 use crate::runtime::worker::accounts::{RoomAccounts, cleaning, holds};
 use crate::runtime::worker::logs::context::Context;
-use crate::runtime::worker::logs::replica::log_settings;
+use crate::runtime::worker::logs::replica::{Role, log_settings};
 use crate::runtime::worker::logs::{LocalLogs, remote};
 use crate::runtime::worker::records::uploads;
 use crate::runtime::worker::repair::scrub::Scrubbing;
@@ -242,6 +242,10 @@ fn sizes(
     for id in partitions {
         let Some(log) = volume.log(&id) else { continue };
         let tracked = replicas.get(&id).map(|replica| &replica.tracked);
+        let latest = replicas.get(&id).and_then(|replica| match &replica.role {
+            Role::Leads(leader) => leader.latest(),
+            Role::Follows(_) | Role::Idle => None,
+        });
         topics.entry(id.topic_id).or_default().push(v1::LogSize {
             partition: id.index,
             bytes: log.bytes,
@@ -250,6 +254,7 @@ fn sizes(
             remote: remote::size_of(logs, &id),
             high_watermark: log.high_watermark.get(),
             log_end: log.log_end.get(),
+            records_end: latest.map(|latest| logs.records_end(&id, latest).get()),
             fill_bytes_per_s: tracked.map_or(0, Tracked::fill_bytes_per_s),
             oldest_ms: tracked.and_then(Tracked::oldest_ms).unwrap_or(0),
             cleaning: replicas
