@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use plimsoll_client::{CleanupPolicy, Client, Record, StartAt, TopicConfig};
+use plimsoll_client::{CleanupPolicy, Client, Record, SpuId, StartAt, TopicConfig};
 use plimsoll_host::Clock;
 use plimsoll_proto::ids::Offset;
 use plimsoll_tests::{Scratch, eventually, skip};
@@ -45,10 +45,35 @@ async fn recovered(store: &Store, spus: u32, takes_over: bool) -> Result<(Rig, u
     ensure!(wrong.stderr.contains("object_store_read_only"), "{}", wrong.stderr);
     // The newest entry of the controllers then changes nothing that nodes see.
     ensure!(cluster.command(&["maintenance", "add", "--all", "--for=1s"]).await?.code == Some(0));
-    let ended = cluster.command(command(takes_over)).await.with_context(|| cluster.logs())?;
+    // Clients of a take-over meet the downloads. A rehearsal waits for them.
+    let words = [command(takes_over), if takes_over { &[] } else { &["--wait"] }].concat();
+    let ended = cluster.command(&words).await.with_context(|| cluster.logs())?;
     ensure!(ended.stderr.contains("it has everything that is older than"), "{}", ended.stderr);
     let told: serde_json::Value = serde_json::from_str(&ended.stdout).context(ended.stderr.clone())?;
-    Ok((Rig::of(cluster, None).await?, told["complete_ms"].as_u64().context(ended.stderr)?))
+    let rig = Rig::of(cluster, None).await?;
+    if !takes_over {
+        ensure_all_serve(&rig.client).await?;
+    }
+    Ok((rig, told["complete_ms"].as_u64().context(ended.stderr)?))
+}
+
+/// Asks each leader once.
+async fn ensure_all_serve(client: &Client) -> Result<()> {
+    for (topic_id, topic) in &client.metadata().topics {
+        for info in &topic.partitions {
+            let replica =
+                info.replicas.iter().find(|replica| replica.spu_id == info.leader).context("no leader")?;
+            let listed =
+                client.node(SpuId(info.leader)).logs(replica.volume_id.clone(), Some(*topic_id)).await?;
+            let log = listed.iter().flat_map(|logs| &logs.logs).find(|log| log.partition == info.index);
+            ensure!(
+                log.is_some_and(|log| log.records_end.is_some()),
+                "{} does not serve: {log:?}",
+                topic.name
+            );
+        }
+    }
+    Ok(())
 }
 
 /// The offset of the last value of each key.

@@ -6,7 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use plimsoll_advice::health::{self, Code};
 use plimsoll_advice::{old_disks, words};
-use plimsoll_client::{Client, ClusterId, RecoverRequest, RecoverResponse, SpuId, SpuState};
+use plimsoll_client::{
+    AdminError, Client, ClusterId, MetadataImage, PartitionId, RecoverRequest, RecoverResponse, SpuId,
+    SpuState,
+};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use serde::Serialize;
@@ -18,8 +21,6 @@ use crate::output::say;
 use crate::words::counted;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The first heartbeats may not name the downloads yet.
-const QUIET_LOOKS: u32 = 3;
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
@@ -138,14 +139,17 @@ pub(super) async fn run(args: RecoverArgs, host: &Host) -> Outcome {
             "warning: the offsets of its groups may be newer than its records, so a program that copies records may skip some; reset such groups",
         );
     }
-    let waits = !args.change.dry_run && (args.wait || std::io::stderr().is_terminal());
+    let waits = !args.change.dry_run && !args.disks_only && (args.wait || std::io::stderr().is_terminal());
     if !args.change.dry_run {
         found = node.recover(request(found.folder, false)).await?;
     }
-    if waits {
-        await_downloads(&client, host).await;
-    }
-    let mut what = in_words(&found, args.take_over, waits);
+    let has_downloaded = waits
+        && tokio::select! {
+            biased;
+            () = until_served(&client) => true,
+            () = show_downloads(&client, host) => false,
+        };
+    let mut what = in_words(&found, args.take_over, has_downloaded);
     if !found.expired_topics.is_empty() {
         let effect = match args.expired.as_deref() {
             Some("keep") => "to keep their records, limits are removed from",
@@ -273,20 +277,39 @@ fn in_words(found: &RecoverResponse, takes_over: bool, has_downloaded: bool) -> 
     what
 }
 
-/// Shows what health says about the downloads, until every partition serves. Ending the command does not end them.
-async fn await_downloads(client: &Client, host: &Host) {
+/// Returns when the leader of each partition answers, which it does only after its download.
+async fn until_served(client: &Client) {
+    let has_all_topics = |image: &MetadataImage| {
+        image.object_store.as_ref().is_some_and(|store| !store.recovered_from.is_empty())
+    };
+    while !client.wait_metadata(LOOK_EVERY, has_all_topics).await {}
+    for (&topic_id, topic) in &client.metadata().topics {
+        for info in &topic.partitions {
+            let partition = PartitionId { topic_id, index: info.index };
+            while client.metadata().partition(&partition).is_some()
+                && client.partition_ends(partition, None).await.is_err()
+            {}
+        }
+    }
+}
+
+/// Shows what health says about the downloads. Returns only if the recovered permissions refuse this caller.
+async fn show_downloads(client: &Client, host: &Host) {
     let mut said = String::new();
-    let mut quiet_looks = 0;
-    while quiet_looks < QUIET_LOOKS {
+    loop {
         host.clock.sleep(LOOK_EVERY).await;
-        let Ok(looked) = Box::pin(health::look(client, host)).await else { continue };
-        let finding =
-            looked.findings.iter().find(|finding| Code::named(finding.code) == Some(Code::Recovering));
-        quiet_looks = if finding.is_some() { 0 } else { quiet_looks + 1 };
-        let summary =
-            finding.and_then(|finding| finding.members.iter().find(|member| member.name == "the records"));
-        if let Some(summary) = summary.filter(|summary| summary.detail != said) {
-            said.clone_from(&summary.detail);
+        let findings = match Box::pin(health::look(client, host)).await {
+            Ok(looked) => looked.findings,
+            Err(AdminError::Refused(refusal)) => return say(format!("can't follow the download: {refusal}")),
+            Err(_) => continue,
+        };
+        let recovering =
+            findings.iter().filter(|finding| Code::named(finding.code) == Some(Code::Recovering));
+        let records =
+            recovering.flat_map(|finding| &finding.members).find(|member| member.name == "the records");
+        let text = records.map_or("waiting until each partition serves", |member| &member.detail);
+        if text != said {
+            text.clone_into(&mut said);
             say(&said);
         }
     }
