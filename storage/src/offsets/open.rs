@@ -17,7 +17,7 @@ use super::table::OffsetsTable;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::log::{CheckpointFile, Cuts, Epochs};
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR, dir_of};
-use crate::segment::BLOCK_BYTES;
+use crate::segment::{BLOCK_BYTES, parse_name};
 use crate::slots::SlotFile;
 
 /// Name of the ring's file.
@@ -34,8 +34,12 @@ pub(crate) struct OpenedStore {
 
 /// True if the directory of a partition holds a store, or the remains of one.
 pub(crate) fn is_store(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
-    if disk.list(dir)?.iter().any(|entry| entry.name == AREA_NAME) {
+    let entries = disk.list(dir)?;
+    if entries.iter().any(|entry| entry.name == AREA_NAME) {
         return Ok(true);
+    }
+    if entries.iter().any(|entry| parse_name(&entry.name).is_some()) {
+        return Ok(false);
     }
     match SlotFile::open(disk, format!("{dir}/{CHECKPOINT_NAME}"), MAGIC) {
         Ok((_, payload)) => Ok(payload.is_some()),

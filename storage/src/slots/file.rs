@@ -91,7 +91,8 @@ impl SlotFile {
         disk.overwrites(&path);
         let mut this = Self { path, magic, sequence: 0, current: None, unsynced: false };
         let mut payload = None;
-        for (level, slots) in LEVELS.iter().enumerate() {
+        let length = file.len()?;
+        for (level, slots) in LEVELS.iter().enumerate().filter(|(_, slots)| slots.at < length) {
             for slot in 0..2 {
                 let Some((sequence, bytes)) = this.read_slot(&*file, *slots, slot)? else { continue };
                 if this.current.is_none() || sequence > this.sequence {
