@@ -200,6 +200,16 @@ impl Producing<'_> {
         value
     }
 
+    /// With remote storage, a batch waits for as long as uploads make room.
+    fn may_wait_for_uploads(&self) -> bool {
+        let image = self.client.metadata();
+        image
+            .topics
+            .get(&self.topic)
+            .and_then(|topic| topic.config)
+            .is_some_and(|config| config.remote_storage)
+    }
+
     /// Processes the events since the last call.
     fn hear(&self, heard: &mut Heard) {
         // All these events happened at this time or later.
@@ -215,7 +225,8 @@ impl Producing<'_> {
                     // A batch that already has an offset is refused only after its time limit, because its
                     // outcome is unknown before. So the short limit does not apply to it.
                     let at_once = refusal.outcome() == Outcome::NotWritten
-                        && told.harm.undisturbed_since(since.saturating_sub(after));
+                        && told.harm.undisturbed_since(since.saturating_sub(after))
+                        && !self.may_wait_for_uploads();
                     told.main.events.push(Event::Refused {
                         client: self.habit.number(),
                         partition: partition(index),
