@@ -73,8 +73,13 @@ pub(super) fn runaways(picture: &Picture<'_>, found: &mut Occurrences) {
         };
         let name = name(picture.topics, topic_id);
         let writers = writers(picture, topic_id);
-        let detail =
+        let mut detail =
             format!("It is refused on {} of node {spu}{more}{}.{writers}", facts.path, because(reason));
+        let topic = picture.topics.iter().find(|topic| topic.topic_id == topic_id);
+        if !topic.and_then(|topic| topic.config).is_some_and(|config| config.fail_when_full) {
+            detail +=
+                " Without `--kafka-on-full fail`, a Kafka producer soon waits with its other topics, too.";
+        }
         let hold = facts.holds.iter().find(|held| held.topic_id == topic_id).map(|held| held.hold());
         let way_out = hold.filter(|hold| *hold != SpaceHold::Retention);
         let way_out = way_out

@@ -70,11 +70,15 @@ pub(super) fn look(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrenc
         // The node runs, but it can't register without a volume. The findings of its volumes report that.
         SpuState::Offline | SpuState::Suspect if waits_for_disks(spu) => {}
         SpuState::Offline if info.duty() != SpuDuty::Offline => {
-            explain(
-                picture,
-                &info,
-                found.add_at(Subject::Node(id), Code::SpuOffline, member(silence()), names()),
-            );
+            let offline = found.add_at(Subject::Node(id), Code::SpuOffline, member(silence()), names());
+            explain(picture, &info, offline);
+            // The finding about missing room follows from this one, so it has no lines of its own.
+            let mut shortfalls = picture.status.moves.iter().flat_map(|moves| &moves.shortfalls);
+            if let Some(lacking) =
+                shortfalls.find(|lacking| lacking.spu_id == id && lacking.missing_bytes > 0)
+            {
+                offline.member.detail += &format!(" {}", words::stated(&words::shortfall(lacking)));
+            }
         }
         SpuState::Suspect => {
             found.add_at(Subject::Node(id), Code::SpuSuspect, member(silence()), names());

@@ -478,7 +478,7 @@ fn a_topic_that_fills_several_disks_is_one_member_with_its_hold() {
         });
     }
     let [finding] = &world.findings()[..] else { panic!("{:?}", world.findings()) };
-    assert_eq!(finding.cause, "It is refused on /data of node 1 and 1 more disk: it has grown.");
+    assert!(finding.cause.starts_with("It is refused on /data of node 1 and 1 more disk: it has grown. "));
     assert!(finding.way_out.starts_with("Its records wait for a consumer group"), "{finding:?}");
     assert_eq!(finding.next, "plimsoll disk plan --spu 1");
 }
@@ -503,7 +503,23 @@ fn a_finding_about_a_refused_topic_tells_what_its_producers_get_and_names_them()
     world.partition().in_sync = vec![1];
     let refused = world.findings().remove(0);
     assert_eq!(refused.code, "TOPIC_FILLS_DISK");
-    assert!(refused.summary.contains(figures) && refused.summary.ends_with(writers), "{refused:?}");
+    assert!(refused.summary.contains(figures) && refused.summary.contains(writers), "{refused:?}");
+    assert!(refused.cause.contains("`--kafka-on-full fail`"), "{refused:?}");
+    world.topics[0].config.get_or_insert_default().fail_when_full = true;
+    assert!(world.findings()[0].summary.ends_with(writers), "the topic has that setting already");
+}
+
+#[test]
+fn an_offline_node_names_the_room_that_its_replicas_lack() {
+    for (spu_id, missing_bytes, is_named) in [(1, GIB, true), (2, GIB, false), (1, 0, false)] {
+        let mut world = well();
+        go_offline(&mut world);
+        let shortfall = Shortfall { spu_id, replicas: 1, missing_bytes, ..Default::default() };
+        world.status.moves.get_or_insert_default().shortfalls.push(shortfall);
+        let findings = world.findings();
+        let offline = findings.iter().find(|finding| finding.code == "SPU_OFFLINE").expect("it is offline");
+        assert_eq!(offline.cause.ends_with("1GiB of room are missing."), is_named, "{}", offline.cause);
+    }
 }
 
 #[test]
