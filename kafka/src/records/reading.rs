@@ -123,6 +123,11 @@ pub(super) async fn read(
 
 /// Reads the partitions that need it, in the order of the request, up to `limit` bytes.
 async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) {
+    // A single partition needs one message anyway, so it saves the lists of an offer.
+    if let [part @ Part { needs_read: true, .. }] = parts {
+        let job = FetchJob { bytes_max: part.job.bytes_max.min(limit), ..part.job };
+        return read_one(broker, part, job, Offer::default()).await;
+    }
     let parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.needs_read).collect();
     let share = limit / parts.len().clamp(1, SHARES_MAX);
     let share_min = if limit >= SHARES_MAX * SHARE_BYTES_MIN { SHARE_BYTES_MIN } else { 1 };

@@ -6,6 +6,7 @@ use plimsoll_host::memory::MemoryLevel;
 use plimsoll_proto::mirror::is_mirrored;
 use plimsoll_proto::numbers::millis;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::{NodeHandle, STUCK};
@@ -24,13 +25,13 @@ const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Takes the batches of one request to their workers, in one message for each. Batches that are not [sent](Self::send) are dropped.
 pub struct Intake<'a> {
     node: &'a NodeHandle,
-    messages: Vec<(&'a WorkerHandle, Vec<QueuedProduce>)>,
+    messages: SmallVec<[(&'a WorkerHandle, Vec<QueuedProduce>); 1]>,
     bytes: u64,
 }
 
 impl<'a> Intake<'a> {
     pub(super) fn new(node: &'a NodeHandle) -> Self {
-        Self { node, messages: Vec::new(), bytes: 0 }
+        Self { node, messages: SmallVec::new(), bytes: 0 }
     }
 
     /// As [`NodeHandle::produce`], but the batch may stay here until [`Self::send`].
