@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::{ApiKey, ResponseKind};
 use plimsoll_proto::quota::Direction;
@@ -51,7 +52,8 @@ impl Due {
 
     /// An answer that comes later.
     pub(crate) fn later(answer: impl Future<Output = Answer> + Send + 'static) -> Self {
-        Self::perhaps(async move { Ok(answer.await) })
+        // An async block around the future would double its size.
+        Self::perhaps(answer.map(Ok))
     }
 
     /// An answer that comes later, or closes the connection.
