@@ -9,7 +9,13 @@ from dataclasses import astuple, dataclass
 from testbed.cluster import Cluster
 
 ALLOCATORS = ("malloc", "calloc", "realloc", "posix_memalign")
-WAITS = ("epoll_wait", "epoll_pwait")
+# One idle thread of tokio waits for the network. The others sleep on a condition variable, and are woken.
+WAITS = (
+    "epoll_wait",
+    "epoll_pwait",
+    "parking_lot::condvar::Condvar::wait_until_internal",
+    "parking_lot::condvar::Condvar::notify_one_slow",
+)
 DUMP_MAX_S = 60
 
 
