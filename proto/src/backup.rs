@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::ids::{LeaderEpoch, PartitionId};
 use crate::image::MetadataImage;
-use crate::remote::NOTHING;
+use crate::remote::{NOTHING, log_of};
 use crate::v1::{ErrorDetail, ObjectStoreInfo, Reason, RemoteLog, TopicConfig, TopicDownload};
 
 /// The intervals that a cluster can have.
@@ -79,6 +79,11 @@ pub fn copy_of<'a>(image: &'a MetadataImage, partition: &PartitionId) -> Option<
     let store = image.object_store.as_ref()?;
     image.topics.get(&partition.topic_id)?.config.filter(|config| is_copied(Some(store), config))?;
     Some(image.partition(partition)?.remote.as_deref().unwrap_or(&NOTHING))
+}
+
+/// The records of a partition in the store, for remote storage or as a copy.
+pub fn uploaded_log<'a>(image: &'a MetadataImage, partition: &PartitionId) -> Option<&'a RemoteLog> {
+    log_of(image, partition).or_else(|| copy_of(image, partition))
 }
 
 /// The latest time of offsets that go with the records of a catalog. Below feature level 15 it has no `records_ms`.

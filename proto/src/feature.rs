@@ -128,6 +128,7 @@ features! {
     FreshStore = 16, "starting the object store afresh";
     KeptExpired = 16, "keeping expired records in a recovery";
     CreationDefaults = 16, "a default for the creation of topics by Kafka clients";
+    KeptTrims = 16, "bringing trimmed records of remote storage back with their groups";
     ExpectedLag = 16, "the setting health.expected of a group";
 }
 

@@ -43,6 +43,11 @@ impl RemoteLog {
         Offset::new(self.start).unwrap_or(Offset::MAX)
     }
 
+    /// First offset that the manifest lists. After a trim, the back-up keeps it below `start` for a while.
+    pub fn listed_start(&self) -> u64 {
+        if self.manifest.is_empty() { self.start } else { self.listed_from.min(self.start) }
+    }
+
     /// Each record before this offset is uploaded or deleted, so no disk needs to keep it.
     pub fn covered_to(&self) -> Offset {
         Offset::new(self.start.max(self.end)).unwrap_or(Offset::MAX)

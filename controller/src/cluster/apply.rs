@@ -372,7 +372,7 @@ impl Applying<'_> {
             self.event(event("in_sync_changed", set_name(&before), set_name(&after)));
         }
         if before.lossy_epoch != after.lossy_epoch {
-            super::backup::doubt_groups(self.state, id);
+            super::backup::doubt_groups(self, id);
         }
         // A single replica has got this event before its registration, from `decisions::losses`.
         if before.lossy_epoch != after.lossy_epoch && after.replicas.len() > 1 {

@@ -39,13 +39,32 @@ pub fn has_lost_store(state: &ClusterState) -> bool {
 }
 
 /// Notes that a partition may have lost committed changes. An offset store then takes its groups from the back-up.
-pub(super) fn doubt_groups(state: &mut ClusterState, id: PartitionId) {
+pub(super) fn doubt_groups(applying: &mut Applying<'_>, id: PartitionId) {
+    let state = &mut *applying.state;
     let is_offset_store = state.topic(id.topic_id).is_some_and(|topic| topic.name == OFFSETS_TOPIC);
     if is_offset_store
         && let Some(store) = state.object_store.as_mut().filter(|store| store.backup.is_some())
         && !store.emptied_stores.contains(&id.index)
     {
         store.emptied_stores.push(id.index);
+        undo_recent_trims(applying);
+    }
+}
+
+/// The groups of the back-up may stand before a trim. So each log with remote storage begins again where its manifest does.
+fn undo_recent_trims(applying: &mut Applying<'_>) {
+    if !applying.state.feature_level().has(Feature::KeptTrims) {
+        return;
+    }
+    let is_trimmed =
+        |partition: &Partition| partition.remote.as_ref().is_some_and(|log| log.listed_start() < log.start);
+    for (id, topic) in &mut applying.state.topics {
+        if topic.config.remote_storage && topic.partitions.iter().any(is_trimmed) {
+            for log in Arc::make_mut(topic).partitions.iter_mut().filter_map(|it| it.remote.as_deref_mut()) {
+                log.start = log.listed_start();
+            }
+            applying.touched.topics.insert(*id);
+        }
     }
 }
 
@@ -105,6 +124,7 @@ pub(super) fn apply(applying: &mut Applying<'_>, entry: &v1::BackupEntry) -> Res
             applying.state.is_adopting = false;
             if store.backup.is_some() {
                 store.emptied_stores = offset_stores(applying.state).map(|(index, _)| index).collect();
+                undo_recent_trims(applying);
             }
             store.backup =
                 store.backup.map(|backup| v1::BackupState { since_ms: applying.time_ms, ..backup });

@@ -94,7 +94,7 @@ impl Applying<'_> {
         let damaged = reports.iter().filter(|report| report.is_damaged);
         for id in damaged.filter_map(|report| partition_id(&report.topic_id, report.partition).ok()) {
             if self.state.partition(id).is_some_and(was_last_whole) {
-                super::backup::doubt_groups(self.state, id);
+                super::backup::doubt_groups(self, id);
             }
         }
     }

@@ -59,6 +59,8 @@ enum Deletion {
     AtLimit,
     /// The program deletes them after its commits.
     Purge,
+    /// The same in a topic with remote storage.
+    PurgeRemote,
 }
 
 /// The records that must come back.
@@ -89,9 +91,10 @@ pub(super) async fn run(observer: &Observer) -> Result<(), Problem> {
     let original =
         Box::pin(SecondCluster::start(&observer.host, 7021, Some(store.seen_by(1, &observer.host)))).await?;
     let lacks_room = random.below(4) == 0;
-    let deletion = match random.below(3) {
+    let deletion = match random.below(4) {
         0 if !lacks_room => Some(Deletion::AtLimit),
         1 if !lacks_room => Some(Deletion::Purge),
+        2 if !lacks_room => Some(Deletion::PurgeRemote),
         _ => None,
     };
     let disaster = Disaster {
@@ -124,10 +127,9 @@ impl Disaster<'_> {
             self.observer.line(format!("before a disaster, jobs are deleted as they are read: {deletion:?}"));
             let keeps_unread = deletion == Deletion::AtLimit;
             let retention_bytes = if keeps_unread { 4 * SEGMENT_BYTES } else { 0 };
-            client
-                .admin()
-                .create_topic(JOBS, TopicConfig { keeps_unread, retention_bytes, ..segmented() })
-                .await?;
+            let remote_storage = deletion == Deletion::PurgeRemote;
+            let config = TopicConfig { keeps_unread, retention_bytes, remote_storage, ..segmented() };
+            client.admin().create_topic(JOBS, config).await?;
             client.admin().create_topic(DONE, plain()).await?;
         }
         let bulky = (0..if is_bulky { BULKY_RECORDS } else { 0 }).map(|_| ".".repeat(BULKY_RECORD_BYTES));
@@ -206,7 +208,7 @@ impl Disaster<'_> {
             let number = number_in(record.value.as_deref())?;
             producer.send(Record::new(number.to_string())).await?.await?;
             clock.timeout(CALL_MAX, member.commit()).await??;
-            if input == JOBS && self.deletion == Some(Deletion::Purge) && number.is_multiple_of(8) {
+            if input == JOBS && self.deletion != Some(Deletion::AtLimit) && number.is_multiple_of(8) {
                 let (admin, read_to) = (client.admin(), Offset::new(record.offset.get() + 1)?);
                 clock.timeout(CALL_MAX, admin.delete_records(partition(client, JOBS)?, read_to)).await??;
             }

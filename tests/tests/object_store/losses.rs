@@ -232,21 +232,49 @@ async fn hold_backup(rig: &Rig) -> Result<impl Sized + use<>> {
     Ok(producer)
 }
 
-pub(crate) async fn a_copy_keeps_deleted_records_until_it_has_the_commits(store: Store) -> Result<()> {
-    let old = backed_up(&store, local(1)).await?;
+/// The back-up has the commit 10. Then the group commits 150, and the records before that are deleted.
+async fn trimmed_beyond_the_stored_commit(store: &Store, config: TopicConfig) -> Result<Rig> {
+    let mut old = backed_up(store, config).await?;
     old.produce(0..100).await?;
     commit(&old, 10).await?;
     is_complete(&old).await?;
     old.client.admin().delete_records(old.partition, Offset::new(10)?).await?;
-    old.until("the copy follows", |old| old.log().start == 10).await?;
+    old.until("the store follows", |old| old.log().listed_from == 10).await?;
     let _open = hold_backup(&old).await?;
     old.produce(100..200).await?;
     commit(&old, 150).await?;
     old.client.admin().delete_records(old.partition, Offset::new(150)?).await?;
     old.produce(200..210).await?;
     old.until("the uploads", |old| old.log().end == 210).await?;
-    drop(old);
+    old.has(150..210).await?;
+    old.cluster.spu(1).kill();
+    Ok(old)
+}
 
+pub(crate) async fn a_copy_keeps_deleted_records_until_it_has_the_commits(store: Store) -> Result<()> {
+    a_recovery_has_the_deleted_records(store, local(1)).await
+}
+
+pub(crate) async fn remote_storage_keeps_deleted_records_until_the_backup_has_the_commits(
+    store: Store,
+) -> Result<()> {
+    a_recovery_has_the_deleted_records(store, config(1)).await
+}
+
+pub(crate) async fn a_replaced_disk_gets_the_deleted_records_that_its_groups_need(
+    store: Store,
+) -> Result<()> {
+    let mut rig = trimmed_beyond_the_stored_commit(&store, config(1)).await?;
+    shell("rm -r \"$0\"; mkdir \"$0\"", &[rig.cluster.data(1)])?;
+    rig.cluster.spu(1).start()?;
+    rig.says(&["disk", "replace", "--spu", "1", "--dry-run"], "t/0").await?;
+    says(&rig.cluster, "disk replace --spu 1 --force", 0, "").await?;
+    assert_eq!(committed(&rig).await?, Some(10));
+    rig.has(10..210).await
+}
+
+async fn a_recovery_has_the_deleted_records(store: Store, config: TopicConfig) -> Result<()> {
+    drop(trimmed_beyond_the_stored_commit(&store, config).await?);
     let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
     says(&new, "cluster recover", 0, "1 group").await?;
     let new = Rig::of(new, None).await?;
@@ -259,19 +287,22 @@ pub(crate) async fn a_recovery_counts_the_records_that_a_group_would_skip(store:
     old.produce(0..100).await?;
     commit(&old, 10).await?;
     let _open = hold_backup(&old).await?;
-    commit(&old, 60).await?;
-    old.client.admin().delete_records(old.partition, Offset::new(60)?).await?;
-    old.until("the manifest has the start", |old| old.log().listed_from == 60).await?;
+    old.produce(100..400).await?;
+    old.until("the uploads", |old| old.log().end == 400).await?;
+    says(&old.cluster, "topic alter t --retention-bytes 128KiB --force", 0, "").await?;
+    old.until("the manifest has the start", |old| old.log().listed_from > 10).await?;
+    let start = old.log().start;
     drop(old);
 
     let new = empty_cluster(&store.flags(), &["--object-store-read-only"]).await?;
+    let refusal = format!("group billing would skip {} records of t", start - 10);
     for flags in ["", " --dry-run", " --expired keep"] {
-        says(&new, &format!("cluster recover{flags}"), 1, "group billing would skip 50 records of t").await?;
+        says(&new, &format!("cluster recover{flags}"), 1, &refusal).await?;
     }
     says(&new, "cluster recover --force", 0, "1 group").await?;
     let new = Rig::of(new, None).await?;
-    assert_eq!(committed(&new).await?, Some(60));
-    new.has(60..100).await
+    assert_eq!(committed(&new).await?, Some(start));
+    new.has(start..400).await
 }
 
 pub(crate) async fn a_lost_bucket_starts_afresh_with_what_the_disks_have(store: Store) -> Result<()> {

@@ -53,6 +53,8 @@ mod directory {
         losses::a_stray_producer_and_a_late_partition_do_no_harm,
         losses::too_little_room_is_told_and_remote_storage_is_the_way_out,
         losses::a_copy_keeps_deleted_records_until_it_has_the_commits,
+        losses::remote_storage_keeps_deleted_records_until_the_backup_has_the_commits,
+        losses::a_replaced_disk_gets_the_deleted_records_that_its_groups_need,
         losses::a_recovery_counts_the_records_that_a_group_would_skip,
         losses::a_lost_bucket_starts_afresh_with_what_the_disks_have,
         losses::a_recovery_asks_before_retention_deletes_its_records,

@@ -14,7 +14,7 @@ const COPY_SLACK_BYTES: u64 = 8 << 20;
 /// The state of a led partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Local {
-    /// The committed state of the uploaded part.
+    /// The committed state of the uploaded part. Its start is earlier while the back-up needs trimmed records.
     pub remote: RemoteLog,
     /// First offset on the disk.
     pub start: u64,

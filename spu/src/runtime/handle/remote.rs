@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use plimsoll_proto::backup::copy_of;
+use plimsoll_proto::backup::uploaded_log;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerId};
 use plimsoll_proto::numbers::millis;
 use plimsoll_proto::remote::log_of;
@@ -167,14 +167,13 @@ impl<'a> RemoteHandle<'a> {
     pub(super) async fn copy_first(self, partition: PartitionId, to: Option<Offset>) -> Option<()> {
         let image = self.node.metadata();
         image.object_store.as_ref().filter(|_| self.failure().is_none())?.backs_up_within()?;
-        copy_of(&image, &partition)?;
         let job = ListOffsetsJob { partition, any_replica: false, timestamp_ms: None };
         let ends = self.node.list_offsets(job).await.ok()?;
         let end = Some(to.map_or(u64::MAX, Offset::get).min(ends.high_watermark))
             .filter(|end| *end > ends.log_start)?;
         self.node.shared().remote.wake((partition, end));
         let has_them =
-            |routes: &Arc<Routes>| copy_of(&routes.image, &partition).is_none_or(|copy| copy.end >= end);
+            |routes: &Arc<Routes>| uploaded_log(&routes.image, &partition).is_none_or(|log| log.end >= end);
         let mut routes = self.node.shared().routes.subscribe();
         let copied = async { drop(routes.wait_for(has_them).await) };
         self.node.clock().timeout(COPY_WAIT_MAX, copied).await.ok()
@@ -206,10 +205,7 @@ impl<'a> RemoteHandle<'a> {
         start: u64,
         next: Option<RemoteLog>,
     ) -> bool {
-        let outcome = |routes: &Arc<Routes>| match (
-            log_of(&routes.image, &led.0).or(copy_of(&routes.image, &led.0)),
-            &next,
-        ) {
+        let outcome = |routes: &Arc<Routes>| match (uploaded_log(&routes.image, &led.0), &next) {
             (None, _) => Some(false),
             (Some(log), None) => (log.start >= start).then_some(true),
             (Some(log), Some(next)) => (log.version >= next.version).then(|| {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use plimsoll_proto::backup::groups_time_ms;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{ClusterId, PartitionId, TopicId};
 use plimsoll_proto::numbers::{counted, saturate};
 use plimsoll_proto::v1::{self, ErrorDetail};
@@ -45,12 +46,14 @@ pub(super) async fn skipped(
     for group in &groups {
         read.extend(group.offsets.iter().filter_map(partition_of));
     }
+    let undoes_trims = steps.reports.image().feature_level.has(Feature::KeptTrims);
     let start_of = |partition: PartitionId| {
-        let listed = topics[&partition.topic_id].partitions.get(saturate::<usize>(partition.index));
-        let known = listed.cloned().unwrap_or_default();
+        let topic = topics[&partition.topic_id];
+        let known = topic.partitions.get(saturate::<usize>(partition.index)).cloned().unwrap_or_default();
+        let goes_back = undoes_trims && topic.config.is_some_and(|config| config.remote_storage);
         async move {
             let log = steps.read(|| backups.log(folder, partition, &known)).await?;
-            Ok::<_, ErrorDetail>((partition, log.start))
+            Ok::<_, ErrorDetail>((partition, if goes_back { log.listed_start() } else { log.start }))
         }
     };
     let starts: BTreeMap<_, _> = stream::iter(read).map(start_of).buffered(AT_ONCE).try_collect().await?;

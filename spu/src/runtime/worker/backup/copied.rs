@@ -22,16 +22,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct CopiedLogs {
     logs: BTreeMap<PartitionId, Option<Refill>>,
-    /// For each log, the next start of its copy.
-    starts: BTreeMap<PartitionId, SeenStart>,
     next_look_at: Duration,
-}
-
-/// The start that a log had at a cluster time.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SeenStart {
-    pub(crate) start: u64,
-    pub(crate) at_ms: u64,
 }
 
 /// A replica waits for the records of its copy, and then leads in this epoch.
@@ -62,23 +53,6 @@ impl CopiedLogs {
     ) {
         let copied = replicas.filter(|(_, config)| is_copied(image.object_store.as_ref(), config));
         self.logs = copied.map(|(id, _)| (id, self.logs.get(&id).copied().flatten())).collect();
-        self.starts.retain(|partition, _| self.logs.contains_key(partition));
-    }
-
-    /// The start to which a copy may move from `copy_start`, if the back-up has all commits from before `complete_ms`.
-    /// Remembers the start of the log for a later call.
-    pub(crate) fn due_start(
-        &mut self,
-        partition: PartitionId,
-        copy_start: u64,
-        now: SeenStart,
-        complete_ms: u64,
-    ) -> Option<u64> {
-        let next = self.starts.entry(partition).or_insert(now);
-        if next.start <= copy_start || next.start > now.start {
-            *next = now;
-        }
-        (next.at_ms < complete_ms).then_some(next.start)
     }
 
     /// All logs, if a look at them is due.
@@ -134,27 +108,5 @@ impl CopiedLogs {
         let mut open = transactions.open().filter_map(|open| transactions.certainly_open(open.producer));
         let unended = open.find(|open| open.first_offset.max(log.log_start) < end && open.end_offset > start);
         unended.map(Lack::Marker).or((agrees && log.log_start < start).then_some(Lack::Deletion(start)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use plimsoll_proto::ids::TopicId;
-
-    use super::*;
-
-    #[test]
-    fn a_copy_takes_a_start_only_when_the_commits_of_that_time_are_stored() {
-        let partition = PartitionId { topic_id: TopicId([1; 16]), index: 0 };
-        let mut copied = CopiedLogs::default();
-        let mut look = |copy_start, start, at_ms, complete_ms| {
-            copied.due_start(partition, copy_start, SeenStart { start, at_ms }, complete_ms)
-        };
-        assert_eq!(look(0, 100, 10, 5), None);
-        assert_eq!(look(0, 200, 20, 5), None);
-        assert_eq!(look(0, 300, 30, 15), Some(100));
-        assert_eq!(look(0, 400, 40, 15), Some(100), "the controllers have not committed it");
-        assert_eq!(look(100, 500, 50, 45), None);
-        assert_eq!(look(100, 500, 60, 55), Some(500));
     }
 }

@@ -2,3 +2,4 @@
 
 pub(crate) mod copied;
 pub(crate) mod refills;
+pub(crate) mod store_start;

@@ -15,6 +15,7 @@ use crate::replica::{CleaningReports, EpochEnd, Follower, Leader, StopReason, Wa
 use crate::runtime::meter::Stopwatch;
 use crate::runtime::meter::survey::Tracked;
 use crate::runtime::request::ProduceResult;
+use crate::runtime::worker::backup::store_start::StoreStart;
 
 /// The replicas of one volume.
 pub(crate) type Replicas = BTreeMap<PartitionId, Replica>;
@@ -55,6 +56,7 @@ pub(crate) struct Replica {
     pub(crate) stopped_at: Duration,
     /// Reports of the followers, from the times when this replica led.
     pub(crate) cleaning_reports: CleaningReports,
+    pub(crate) store_start: StoreStart,
     pub(crate) tracked: Tracked,
 }
 
@@ -76,6 +78,7 @@ impl Replica {
             paused_until: Duration::ZERO,
             stopped_at: Duration::ZERO,
             cleaning_reports: CleaningReports::default(),
+            store_start: StoreStart::default(),
             tracked,
         }
     }

@@ -16,7 +16,8 @@ use plimsoll_tier::{BLOCK_BYTES, CopySource, Local, Piece, Retention};
 
 use crate::runtime::convert::aborted_to_wire;
 use crate::runtime::worker::accounts::spill::Spill;
-use crate::runtime::worker::backup::copied::{CopiedLogs, SeenStart};
+use crate::runtime::worker::backup::copied::CopiedLogs;
+use crate::runtime::worker::backup::store_start::SeenStart;
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::remote::{Progress, STALLED_AFTER};
 use crate::runtime::worker::logs::replica::Role;
@@ -56,7 +57,7 @@ impl Uploads {
             look(logs, &image, partition, &mut summary, now);
         }
         for partition in copied.due(now) {
-            look_at_copy(logs, copied, &image, partition);
+            look_at_copy(logs, &image, partition);
         }
         summary.spilling_topic_ids = spill.review(logs, &image, now).iter().map(|id| id.to_bytes()).collect();
         summary.other_backups.clone_from(&logs.context().shared.remote.other_backups.borrow());
@@ -112,6 +113,7 @@ fn look(
     let (behind_bytes, behind) = logs.volume().uploads(partition, remote.covered_to())?.behind();
     let waits_since = (behind_bytes > 0 && !is_paused(image, partition)).then(|| waited.unwrap_or(now));
     logs.tiered_mut().note_progress(*partition, Progress { end: remote.end, waits_since });
+    follow_start(logs, image, partition, remote.start, remote.first_appended_ms);
     let local = local(logs, image, partition)?;
     summary.bytes += remote.bytes;
     summary.behind_bytes += behind_bytes;
@@ -132,31 +134,41 @@ fn look(
     Some(())
 }
 
-/// A copy loses what its log has deleted, once the back-up has the commits of that moment. Retention by age and a full store do not
-/// wait for them.
-fn look_at_copy(
-    logs: &LocalLogs,
-    copied: &mut CopiedLogs,
-    image: &MetadataImage,
-    partition: PartitionId,
-) -> Option<()> {
-    let (local, remote) = (local(logs, image, &partition)?, &logs.context().shared.remote);
+fn look_at_copy(logs: &mut LocalLogs, image: &MetadataImage, partition: PartitionId) -> Option<()> {
+    let local = local(logs, image, &partition)?;
     if local.is_due(own_folder(image)) {
-        remote.wake((partition, 0));
+        logs.context().shared.remote.wake((partition, 0));
     }
-    let store = image.object_store.as_ref().filter(|_| local.start > local.remote.start)?;
+    follow_start(logs, image, &partition, local.start, local.remote.first_appended_ms);
     let replica = logs.replicas().get(&partition).filter(|_| local.copy.is_some())?;
-    let now_ms = logs.context().shared.time.borrow().ms_at(logs.now())?;
-    let age = Duration::from_millis(now_ms.saturating_sub(local.remote.first_appended_ms));
+    let start = replica.store_start.due();
+    if start > local.remote.start {
+        logs.context().shared.remote.propose((partition, replica.epoch), start, None);
+    }
+    Some(())
+}
+
+/// The store loses the records before `start`, once the back-up has the commits of that moment. Retention by age and a full store do not
+/// wait for them.
+fn follow_start(
+    logs: &mut LocalLogs,
+    image: &MetadataImage,
+    partition: &PartitionId,
+    start: u64,
+    first_appended_ms: u64,
+) -> Option<()> {
+    let store = image.object_store.as_ref()?;
+    let now_ms = logs.context().shared.time.borrow().ms_at(logs.now());
+    let (context, _, replicas) = logs.split();
+    let replica = replicas.get_mut(partition)?;
+    let age = Duration::from_millis(now_ms.unwrap_or(0).saturating_sub(first_appended_ms));
     let is_too_old = replica.settings.retention_age_max.is_some_and(|max| age > max);
     let told = store.fault.as_ref().map(v1::ObjectStoreFault::kind).unwrap_or_default();
-    let start = if is_too_old || [told, remote.fault_kind()].contains(&v1::StoreFaultKind::Full) {
-        local.start
-    } else {
-        let now = SeenStart { start: local.start, at_ms: now_ms };
-        copied.due_start(partition, local.remote.start, now, store.backup?.complete_ms)?
-    };
-    remote.propose((partition, replica.epoch), start, None);
+    let is_full = [told, context.shared.remote.fault_kind()].contains(&v1::StoreFaultKind::Full);
+    match store.backup.filter(|_| !is_too_old && !is_full) {
+        Some(backup) => replica.store_start.follow(SeenStart { start, at_ms: now_ms? }, backup.complete_ms),
+        None => replica.store_start.skip_to(start),
+    }
     Some(())
 }
 
@@ -200,7 +212,9 @@ fn local(logs: &LocalLogs, image: &MetadataImage, partition: &PartitionId) -> Op
         // A new leader may not know yet that these records are committed.
         return (settled_to >= remote.end.max(dropped_to)).then_some(Local { due_to, copy, ..local });
     }
+    let start_in_store = replica.store_start.due().clamp(remote.listed_start(), remote.start);
     Some(Local {
+        remote: v1::RemoteLog { start: start_in_store, ..local.remote },
         retention: Retention {
             age_ms_max: replica.settings.retention_age_max.map(millis),
             bytes_max: replica.settings.retention_bytes_max,
