@@ -261,7 +261,7 @@ impl Settings {
             request.min_retention_ms.get_or_insert(KEPT_FOR_EVER_MS);
         }
         let altered = topic::altered(&config, &request).map_err(|error| refusal(error, config.replicas))?;
-        protection::allow_change(&topic.name, &config, &altered).map_err(|detail| *detail)?;
+        protection::allow_change(&topic.name, &flush::stored(config), &altered).map_err(|detail| *detail)?;
         Ok(request)
     }
 

@@ -289,3 +289,11 @@ fn a_minimum_above_the_replicas_reads_back_and_asks_for_all_of_them() {
     assert_eq!(own(&topic), ["min.insync.replicas=4"]);
     assert_eq!(topic.config.map(|config| config.min_in_sync), Some(3));
 }
+
+#[test]
+fn a_client_lifts_the_protection_of_a_topic_as_the_controllers_describe_it() {
+    let stored = created(&[("plimsoll.protected", "true")]);
+    let described = TopicInfo { config: stored.shown_config(), ..stored };
+    let lifted = changed(&described, &[("plimsoll.protected", Some("false"))]);
+    assert_eq!(lifted.config, Some(config(&[])));
+}
