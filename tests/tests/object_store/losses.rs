@@ -289,7 +289,7 @@ pub(crate) async fn a_recovery_counts_the_records_that_a_group_would_skip(store:
     let _open = hold_backup(&old).await?;
     old.produce(100..400).await?;
     old.until("the uploads", |old| old.log().end == 400).await?;
-    says(&old.cluster, "topic alter t --retention-bytes 128KiB --force", 0, "").await?;
+    says(&old.cluster, "topic alter t --retention-bytes 128KiB", 0, "").await?;
     old.until("the manifest has the start", |old| old.log().listed_from > 10).await?;
     let start = old.log().start;
     drop(old);
