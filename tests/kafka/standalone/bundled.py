@@ -124,7 +124,7 @@ class Sentry:
 
 def sentry_gets_its_topics_and_its_largest_records(laptop: Laptop, python: Path) -> None:
     sentry = Sentry(laptop, python, mounted(laptop, large_disk(laptop.home / "disk", 100)))
-    assert f"all {len(sentry.topics)} topics" in PAGE.read_text()
+    assert len(sentry.topics) == 76, "sentry-kafka-schemas has other topics now"
     for topic, found in zip(sentry.topics, settings_of(sentry.server, *sentry.topics), strict=True):
         assert sentry.topics[topic].items() <= found.items(), topic
     assert on_pressure(laptop, sentry.server, "events") == ("trim", 0)
