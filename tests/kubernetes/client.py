@@ -10,7 +10,15 @@ import select
 import sys
 import time
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Message,
+    Producer,
+    TopicPartition,
+)
 
 from machine import PATIENCE_S, Json
 
@@ -41,6 +49,18 @@ def write(settings: Json, topic: str, first: int, padding: int) -> int:
     return number
 
 
+def end_of(consumer: Consumer, partition: TopicPartition) -> int:
+    """Leaders may move meanwhile, and librdkafka does not retry this question."""
+    until = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            return int(consumer.get_watermark_offsets(partition, PATIENCE_S)[1])
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION or time.monotonic() > until:
+                raise
+        time.sleep(0.2)
+
+
 def read(settings: Json, topic: str, count: int) -> None:
     consumer = Consumer(settings | {"group.id": topic, "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in range(PARTITIONS)])
@@ -53,7 +73,7 @@ def read(settings: Json, topic: str, count: int) -> None:
                 assert number == expected[index], f"found {number} in place of {expected[index]}"
                 expected[index] += PARTITIONS
     for index in range(PARTITIONS):
-        _, end = consumer.get_watermark_offsets(TopicPartition(topic, index), PATIENCE_S)
+        end = end_of(consumer, TopicPartition(topic, index))
         assert end == count // PARTITIONS, f"partition {index} has {end} records, of {count} in all"
     # This needs the address of the coordinator.
     consumer.commit(asynchronous=False)
