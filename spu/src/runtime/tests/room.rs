@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::{self, Acks, DiskLevel, ErrorDetail, Reason, SpaceHold};
+use prost::Message as _;
 
 use crate::room::ClientNames;
 use crate::runtime::testing::{
@@ -240,6 +241,40 @@ async fn the_backlog_of_a_flood_does_not_keep_a_follower_read_only() {
         world.steps(240).await;
         let facts = world.facts(2);
         assert_eq!((facts.level(), facts.runaways.len()), (DiskLevel::Throttle, 1), "{facts:?}");
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_out_of_sync_drops_the_batches_that_were_in_flight_at_its_refusal() {
+    simulate(config(2, 1), async |mut world| {
+        world.cluster.change(|partition| partition.in_sync = vec![1]);
+        world.cluster.node(2).disk.take_bytes(DISK_BYTES * 3 / 4);
+        for _ in 0..DISK_RECORDS / 4 {
+            assert_eq!(world.write(PARTITION, RECORD_BYTES).await, Ok(()));
+        }
+        world.followers_fetch = false;
+        world.steps(40).await;
+        let before = world.facts(2);
+        assert_eq!((before.level(), before.runaways.len()), (DiskLevel::Throttle, 1), "{before:?}");
+
+        let follower = world.cluster.node(2).handle.replication();
+        let following = &follower.following()[0];
+        let mut positions = follower.positions(following).await.unwrap();
+        positions.iter_mut().for_each(|position| position.set_room(v1::ReplicaRoom::Enough));
+        let request = v1::ReplicateRequest {
+            cluster_id: world.cluster.node(2).handle.cluster_id().to_bytes(),
+            spu_id: 2,
+            incarnation: 20,
+            bytes_max: 1 << 20,
+            positions: positions.clone(),
+            ..Default::default()
+        };
+        let answers = world.cluster.node(1).handle.replication().replicate(request).await.partitions;
+        assert!(answers.iter().any(|answer| answer.encoded_len() > RECORD_BYTES));
+        follower.replicated(following, positions, answers).await;
+        world.steps(40).await;
+        assert_eq!(world.facts(2).used_bytes, before.used_bytes);
     })
     .await;
 }

@@ -8,9 +8,9 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::v1;
 
-use super::holds;
 use super::spill::Spill;
 use super::usage::space;
+use super::{RoomAccounts, holds};
 use crate::runtime::worker::logs::LocalLogs;
 
 /// The planner leaves the room between the reclaim mark and its exit. A move leaves half of that to logs that grow meanwhile.
@@ -24,7 +24,7 @@ const COPY_TAKES_ONE_IN: u64 = 16;
 /// `None` if the copy can wait, and its first batch would take the volume to a mark.
 pub(crate) fn fitting_batches(
     logs: &LocalLogs,
-    spill: &Spill,
+    accounts: &RoomAccounts,
     partition: &PartitionId,
     batches: Bytes,
 ) -> Option<Bytes> {
@@ -33,7 +33,11 @@ pub(crate) fn fitting_batches(
     }
     if is_arriving(logs, partition) {
         return above_reclaim_mark(logs, partition, batches.clone())
-            .or_else(|| with_trims(logs, spill, partition, batches));
+            .or_else(|| with_trims(logs, &accounts.spill, partition, batches));
+    }
+    // The refusal may have begun during the fetch. No acknowledgement waits for these batches.
+    if accounts.refusal_of(logs, partition, 0).is_some() && is_out_of_sync(logs, partition) {
+        return None;
     }
     if is_about_to_recover(logs) && is_out_of_sync(logs, partition) {
         return above_throttle_exit(logs, batches);

@@ -204,7 +204,7 @@ impl Followers {
         let skips = matches!(step, Some(FollowerStep::Skip(_)));
         let has_failed = step.is_some_and(|step| match step {
             FollowerStep::Append(batches) => {
-                match arrivals::fitting_batches(local, &accounts.spill, partition, batches) {
+                match arrivals::fitting_batches(local, accounts, partition, batches) {
                     Some(batches) => {
                         !append_copy(local, accounts, Copied::from_wire(batches, answer.appended_ms))
                     }
