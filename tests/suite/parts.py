@@ -114,11 +114,11 @@ def counts(_logs: Path) -> Counts:
 
 
 def chaos(_logs: Path) -> Counts:
-    """The part `long` has the scenarios of --smoke, and the part `upgrade` has rolling-upgrade."""
+    """The part `long` has the scenarios of --smoke, and the part `upgrade` has the upgrades."""
     build_programs()
     listing = subprocess.check_output([f"{PROGRAM}-chaos", "list"], text=True)
     rows = [line.split() for line in listing.splitlines()]
-    names = [row[0] for row in rows if row[1] != "smoke" and row[0] != "rolling-upgrade"]
+    names = [row[0] for row in rows if row[1] != "smoke" and not row[0].startswith("rolling-upgrade")]
     result = run_visibly(Job("chaos", ["scripts/chaos", *names, "--no-color"]))
     left_out = re.search(r"^CHAOS .* skipped=([1-9]\d*) ", result.output, re.MULTILINE)
     return result.counts + (skipped(f"chaos: {left_out[1]} scenarios") if left_out else Counts())

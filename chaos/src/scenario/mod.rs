@@ -42,6 +42,7 @@ mod space;
 mod timeline;
 mod transactions;
 mod upgrade;
+mod upgrade_refused;
 mod wear;
 
 use std::pin::Pin;
@@ -122,6 +123,7 @@ pub fn all() -> Vec<Scenario> {
         pinned::scenarios(),
         queues::scenarios(),
         upgrade::scenarios(),
+        upgrade_refused::scenarios(),
     ]
     .concat()
 }

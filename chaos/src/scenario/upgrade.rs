@@ -50,7 +50,8 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 async fn upgrade(run: &mut Run) -> anyhow::Result<()> {
-    run.flowing(3, 1_000, 512).await?;
+    // At this rate, the records of the longest run fit on the disks.
+    run.flowing(3, 200, 64).await?;
     let mut users = Users::start(run)?;
     users.advance(BETWEEN_STEPS).await?;
     users.roll_spus(run, false).await?;
