@@ -176,7 +176,12 @@ async fn full_during_catch_up(run: &mut Run) -> anyhow::Result<()> {
     filler.take(take)?;
     let from = run.now();
     run.start_again(spu)?;
-    let full = run.until(Duration::from_secs(40), |run| {
+    let refuses =
+        run.until(Duration::from_secs(10), |run| run.has_logged(spu, from, "refuses a topic")).await;
+    run.expect(refuses.is_some(), || "the node copies the topic into all of its last room".to_owned());
+    // The refusal leaves some room, which the other program takes.
+    filler.take(disk.bytes())?;
+    let full = run.until(Duration::from_secs(5), |run| {
         let image = run.client.metadata();
         let info = image.spus.get(&plimsoll_client::SpuId(spu));
         info.is_some_and(|info| {

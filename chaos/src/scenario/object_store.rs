@@ -7,8 +7,8 @@ use anyhow::{Context as _, ensure};
 use plimsoll_client::{OnFull, Record, TopicConfig};
 use plimsoll_proto::numbers::millis;
 
-use super::bars::NOTHING_FILLS;
-use super::many_full::{AT_ONCE, refused_for_good, writable_after};
+use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE, NOTHING_FILLS};
+use super::many_full::{refused_for_good, writable_after};
 use super::run::{Run, TOPIC};
 use super::{DISK_BYTES, Scenario};
 use crate::cluster::Topology;
@@ -27,11 +27,21 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         .on(nodes)
         .without(NOTHING_FILLS)
         .within(Duration::from_secs(900)),
-        Scenario::new("object-store-stopped", "the object store is away until the disks are full", |run| {
-            Box::pin(stopped(run))
-        })
+        Scenario::new(
+            "object-store-stopped",
+            "the object store is away until the disks refuse the topic",
+            |run| Box::pin(stopped(run)),
+        )
         .on(nodes)
-        .without(AT_ONCE)
+        .without(&[
+            (Bar::Detect, "the topic is refused before a disk is full"),
+            (
+                Bar::RefusedWhileWaiting,
+                "no metadata tells the end of a topic's refusal, so its producers ask each second",
+            ),
+            NO_REROUTE,
+            EVERY_PARTITION,
+        ])
         .within(Duration::from_secs(300)),
     ]
 }
@@ -83,10 +93,8 @@ async fn stopped(run: &mut Run) -> anyhow::Result<()> {
     run.pause(3.0).await;
     let (store, away, from) = (run.cluster.root().join(STORE), run.cluster.root().join("away"), run.now());
     std::fs::rename(&store, &away)?;
-    // One disk may keep a little room, because its node can't write without a second one.
-    let are_full = |run: &Run| (1..=3).filter(|spu| run.writable(*spu)).count() <= 1;
-    let full = run.until(Duration::from_secs(120), are_full).await;
-    run.expect(full.is_some(), || "the disks do not fill".to_owned());
+    let refused = run.until(Duration::from_secs(60), |run| run.first_refusal(from).is_some()).await;
+    run.expect(refused.is_some(), || "the topic is not refused".to_owned());
     refused_for_good(run, from).await;
 
     let producer = run.client.producer(TOPIC).deadline(Duration::from_secs(2)).build().await?;

@@ -105,7 +105,8 @@ impl Filled {
                 self.topic
             );
         };
-        let lacks_room = matches!(refusal.reason(), Some(Reason::DiskFull | Reason::NotEnoughInSync));
+        let lacks_room =
+            matches!(refusal.reason(), Some(Reason::DiskFull | Reason::TopicFull | Reason::NotEnoughInSync));
         ensure!(lacks_room && refusal.outcome() == Outcome::NotWritten, "{}: {refusal}", self.topic);
         run.say(&format!("{} is refused after {} records", self.topic, self.acknowledged));
         Ok(())
