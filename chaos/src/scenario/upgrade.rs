@@ -139,6 +139,7 @@ impl Users {
 
     async fn roll_spus(&mut self, run: &mut Run, earlier: bool) -> anyhow::Result<()> {
         for spu in 1..=3 {
+            may_restart(run).await?;
             stop_spu(run, spu).await?;
             self.advance(WHILE_DOWN).await?;
             start_spu(run, spu, earlier).await?;
@@ -173,6 +174,7 @@ async fn stays_at_its_level(run: &mut Run, why: &str) -> anyhow::Result<()> {
 /// At the higher level, the earlier build of a node ends with a message and changes no file.
 async fn earlier_node_stays_out(run: &mut Run) -> anyhow::Result<()> {
     const SPU: u32 = 1;
+    may_restart(run).await?;
     stop_spu(run, SPU).await?;
     let data = run.cluster.disk(SPU).data().to_owned();
     let before = contents(&data)?;
@@ -221,12 +223,12 @@ fn contents(folder: &Path) -> std::io::Result<BTreeMap<PathBuf, Vec<u8>>> {
 /// Upgrades a node like an operator: checks that it may restart, stops it, and starts the other build on the
 /// same directory.
 pub(super) async fn restart_spu(run: &mut Run, spu: u32, earlier: bool) -> anyhow::Result<()> {
+    may_restart(run).await?;
     stop_spu(run, spu).await?;
     start_spu(run, spu, earlier).await
 }
 
-async fn stop_spu(run: &mut Run, spu: u32) -> anyhow::Result<()> {
-    may_restart(run).await?;
+pub(super) async fn stop_spu(run: &mut Run, spu: u32) -> anyhow::Result<()> {
     run.silence(spu);
     run.cluster.spu(spu).terminate();
     let ended = run.wait_ended(spu).await?;
@@ -234,7 +236,7 @@ async fn stop_spu(run: &mut Run, spu: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn start_spu(run: &mut Run, spu: u32, earlier: bool) -> anyhow::Result<()> {
+pub(super) async fn start_spu(run: &mut Run, spu: u32, earlier: bool) -> anyhow::Result<()> {
     run.cluster.change_build_of_spu(spu, earlier);
     let started = run.now();
     run.start_again(spu)?;
@@ -250,7 +252,7 @@ pub(super) async fn restart_controller(run: &mut Run, id: u32, earlier: bool) ->
     start_controller(run, id, earlier).await
 }
 
-async fn stop_controller(run: &mut Run, id: u32) -> anyhow::Result<()> {
+pub(super) async fn stop_controller(run: &mut Run, id: u32) -> anyhow::Result<()> {
     run.say(&format!("controller {id} restarts"));
     run.cluster.controller(id).terminate();
     let stopping = run.now();
@@ -261,7 +263,7 @@ async fn stop_controller(run: &mut Run, id: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn start_controller(run: &mut Run, id: u32, earlier: bool) -> anyhow::Result<()> {
+pub(super) async fn start_controller(run: &mut Run, id: u32, earlier: bool) -> anyhow::Result<()> {
     run.cluster.change_build_of_controller(id, earlier);
     let started = run.now();
     run.cluster.controller(id).start()?;
