@@ -54,12 +54,13 @@ async fn upgrade(run: &mut Run) -> anyhow::Result<()> {
     kept.write_until_refused(run).await?;
     flood.write_until_refused(run).await?;
 
-    // A follower that refuses the flood stays out of sync, so `cluster upgrade --check` would wait for ever.
+    // A follower that refuses the flood stays out of sync, so the check must ask about one node.
     for earlier in [false, true, false] {
         for spu in 1..=3 {
+            let check = ["cluster", "upgrade", "--check", "--wait", "60s", "--spu", &spu.to_string()];
+            run.cluster.command_line(&check).await?;
             stop_spu(run, spu).await?;
             start_spu(run, spu, earlier).await?;
-            run.in_sync_ms(spu, run.now()).await.context("the node is not in sync again")?;
         }
         for id in 1..=CONTROLLERS {
             stop_controller(run, id).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use plimsoll_client::{ClusterStatusResponse, TopicInfo};
-use plimsoll_proto::v1::{PartitionInfo, ReplicaAssignment, SpuInfo, SpuState, VolumeState};
+use plimsoll_proto::v1::{PartitionInfo, ReplicaAssignment, SpuState, SpuStatus, VolumeState};
 
 use crate::words;
 
@@ -32,21 +32,19 @@ enum Other {
 impl Obstacles {
     /// Looks at the partitions that rely on the node. `None` if there is no such node.
     pub(super) fn of_node(spu: u32, status: &ClusterStatusResponse, topics: &[TopicInfo]) -> Option<Self> {
-        let nodes: BTreeMap<u32, &SpuInfo> =
-            status.spus.iter().filter_map(|spu| spu.info.as_ref()).map(|info| (info.spu_id, info)).collect();
-        if nodes.get(&spu)?.state() == SpuState::Offline {
+        let nodes: BTreeMap<u32, &SpuStatus> =
+            status.spus.iter().filter_map(|node| Some((node.info.as_ref()?.spu_id, node))).collect();
+        if nodes.get(&spu)?.info.as_ref()?.state() == SpuState::Offline {
             return Some(Self::default());
         }
         let mut awaited: BTreeMap<(u32, Other), u32> = BTreeMap::new();
         let (mut paused, mut need_room_first) = (0, 0);
         for topic in topics {
             let config = topic.config.unwrap_or_default();
-            // The offsets of groups are written on full disks, too.
-            let needs_room = config.offsets_area_bytes == 0;
             for partition in topic.partitions.iter().filter(|partition| partition.in_sync.contains(&spu)) {
                 let (mut left, mut is_any_full, mut counts_now) = (0, false, true);
                 for replica in partition.replicas.iter().filter(|replica| !is_arriving(partition, replica)) {
-                    match other(nodes.get(&replica.spu_id).copied(), partition, replica, needs_room) {
+                    match other(nodes.get(&replica.spu_id).copied(), topic, partition, replica) {
                         own if replica.spu_id == spu => counts_now = own != Other::Full,
                         Other::InSync => left += 1,
                         Other::Full => is_any_full = true,
@@ -80,14 +78,20 @@ fn is_arriving(partition: &PartitionInfo, replica: &ReplicaAssignment) -> bool {
 }
 
 fn other(
-    node: Option<&SpuInfo>,
+    status: Option<&SpuStatus>,
+    topic: &TopicInfo,
     partition: &PartitionInfo,
     replica: &ReplicaAssignment,
-    needs_room: bool,
 ) -> Other {
-    let Some(node) = node else { return Other::Away(SpuState::Offline) };
+    let Some(SpuStatus { info: Some(node), volumes, .. }) = status else {
+        return Other::Away(SpuState::Offline);
+    };
+    // The offsets of groups are written on full disks, too.
+    let needs_room = topic.config.unwrap_or_default().offsets_area_bytes == 0;
+    let is_refused =
+        volumes.iter().any(|volume| volume.volume_id == replica.volume_id && volume.refuses(&topic.topic_id));
     let volume = node.volumes.iter().find(|volume| volume.volume_id == replica.volume_id);
-    let is_full = volume.is_some_and(|volume| volume.state() == VolumeState::WriteOffline);
+    let is_full = is_refused || volume.is_some_and(|volume| volume.state() == VolumeState::WriteOffline);
     let is_in_sync = partition.in_sync.contains(&replica.spu_id);
     match node.state() {
         SpuState::Online => {}
@@ -104,9 +108,31 @@ fn other(
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::v1::{SpuStatus, TopicConfig, VolumeInfo};
+    use plimsoll_proto::v1::{RunawayTopic, SpuInfo, TopicConfig, VolumeFacts, VolumeInfo};
 
     use super::*;
+
+    #[test]
+    fn a_node_does_not_wait_for_a_replica_whose_disk_refuses_the_topic() {
+        let node = |spu_id, runaways| SpuStatus {
+            info: Some(SpuInfo { spu_id, state: SpuState::Online.into(), ..Default::default() }),
+            volumes: vec![VolumeFacts { runaways, ..Default::default() }],
+            ..Default::default()
+        };
+        let replicas = [1, 2].map(|spu_id| ReplicaAssignment { spu_id, ..Default::default() }).to_vec();
+        let partitions = vec![PartitionInfo { replicas, in_sync: vec![1], ..Default::default() }];
+        let topics = [TopicInfo { partitions, ..Default::default() }];
+        for (runaways, reasons) in [(vec![], 1), (vec![RunawayTopic::default()], 0)] {
+            let status = ClusterStatusResponse {
+                spus: vec![node(1, vec![]), node(2, runaways)],
+                ..Default::default()
+            };
+            assert_eq!(
+                Obstacles::of_node(1, &status, &topics).map(|found| found.reasons.len()),
+                Some(reasons)
+            );
+        }
+    }
 
     #[test]
     fn a_node_waits_for_the_other_replicas_unless_their_disks_are_full() {

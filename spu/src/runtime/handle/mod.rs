@@ -446,7 +446,12 @@ impl NodeHandle {
         match shared.incarnation() {
             _ if *shared.stopping.borrow() => reasons.push(STOPPING.to_owned()),
             None => reasons.push("no controller has accepted this run of the node yet".to_owned()),
-            Some(run) => reasons.extend(self.inner.readiness.obstacle(&shared.image(), shared.spu, run)),
+            Some(run) => reasons.extend(self.inner.readiness.obstacle(
+                &shared.image(),
+                shared.spu,
+                run,
+                &self.volume_facts(),
+            )),
         }
         if self.workers().is_empty() {
             reasons.push("no data directory can be used".to_owned());

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use plimsoll_proto::ids::{Incarnation, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuState, VolumeState};
+use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuState, TopicInfo, VolumeFacts, VolumeState};
 
 pub(crate) const STOPPING: &str = "the node is stopping";
 
@@ -18,8 +18,14 @@ pub(crate) struct Readiness {
 }
 
 impl Readiness {
-    /// The reason why this run of the node is not ready, as far as the metadata shows one.
-    pub(crate) fn obstacle(&self, image: &MetadataImage, spu: SpuId, run: Incarnation) -> Option<String> {
+    /// The reason why this run of the node is not ready.
+    pub(crate) fn obstacle(
+        &self,
+        image: &MetadataImage,
+        spu: SpuId,
+        run: Incarnation,
+        volumes: &[VolumeFacts],
+    ) -> Option<String> {
         let Some(info) = image.spus.get(&spu).filter(|info| info.incarnation == run.0) else {
             return Some("the metadata does not show this run of the node".to_owned());
         };
@@ -34,8 +40,12 @@ impl Readiness {
             SpuState::Offline | SpuState::Unspecified => return Some("the node is offline".to_owned()),
         }
         if !has_caught_up {
-            let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-            let behind = partitions.filter(|partition| is_catching_up(image, partition, spu)).count();
+            let mut behind = 0;
+            for topic in image.topics.values() {
+                let is_behind =
+                    |partition: &&PartitionInfo| is_catching_up(image, topic, partition, spu, volumes);
+                behind += topic.partitions.iter().filter(is_behind).count();
+            }
             if behind > 0 {
                 return Some(format!("replicas that are still catching up: {behind}"));
             }
@@ -46,21 +56,29 @@ impl Readiness {
 }
 
 /// True if the node has a replica that is not in sync, but can get there. Without a leader or without room it can't.
-fn is_catching_up(image: &MetadataImage, partition: &PartitionInfo, spu: SpuId) -> bool {
+fn is_catching_up(
+    image: &MetadataImage,
+    topic: &TopicInfo,
+    partition: &PartitionInfo,
+    spu: SpuId,
+    volumes: &[VolumeFacts],
+) -> bool {
     let Some(replica) = partition.replicas.iter().find(|replica| replica.spu_id == spu.0) else {
         return false;
     };
     let has_room = VolumeId::from_slice(&replica.volume_id)
         .is_ok_and(|volume| image.volume_state(spu, volume) == VolumeState::Writable);
+    let is_refused =
+        volumes.iter().any(|volume| volume.volume_id == replica.volume_id && volume.refuses(&topic.topic_id));
     let has_leader =
         image.spus.get(&SpuId(partition.leader)).is_some_and(|leader| leader.state() != SpuState::Offline);
-    has_room && has_leader && !partition.in_sync.contains(&spu.0)
+    has_room && !is_refused && has_leader && !partition.in_sync.contains(&spu.0)
 }
 
 #[cfg(test)]
 mod tests {
     use plimsoll_proto::ids::TopicId;
-    use plimsoll_proto::v1::{ReplicaAssignment, SpuInfo, TopicInfo, VolumeInfo};
+    use plimsoll_proto::v1::{ReplicaAssignment, RunawayTopic, SpuInfo, VolumeInfo};
 
     use super::*;
 
@@ -83,11 +101,19 @@ mod tests {
     }
 
     #[test]
+    fn a_node_does_not_wait_for_a_topic_that_its_volume_refuses() {
+        let image = image(SpuState::Online, VolumeState::Writable, 2, &[2]);
+        let runaways = vec![RunawayTopic::default()];
+        let volume = VolumeFacts { volume_id: VolumeId([1; 16]).to_bytes(), runaways, ..Default::default() };
+        assert_eq!(Readiness::default().obstacle(&image, SpuId(1), Incarnation(5), &[volume]), None);
+    }
+
+    #[test]
     fn a_node_is_ready_once_it_is_online_and_has_caught_up_as_far_as_it_can() {
         use SpuState::{Draining, Joining, Offline, Online, Suspect};
         use VolumeState::{Writable, WriteOffline};
         let is_ready = |readiness: &Readiness, image: &MetadataImage, run| {
-            readiness.obstacle(image, SpuId(1), Incarnation(run)).is_none()
+            readiness.obstacle(image, SpuId(1), Incarnation(run), &[]).is_none()
         };
         for (case, image, at_first, after_catching_up) in [
             ("in sync", image(Online, Writable, 2, &[1, 2]), true, true),
