@@ -120,6 +120,8 @@ pub struct Log {
     pub latencies: Vec<(Duration, Duration)>,
     /// Number of records that failed, and the first error.
     pub failed: (u64, Option<String>),
+    /// Those of them that were in flight when the partition stopped knowing their producer.
+    pub given_up: u64,
     /// The first refusal with the reason `DISK_FULL`, and its time.
     pub disk_full: Option<(Duration, ErrorDetail)>,
     /// Number of batches that went to another leader.
@@ -382,6 +384,9 @@ impl State {
                 Err(error) => {
                     if !promise_allows(self.acks, error.outcome(), error.reason()) {
                         self.failed(&error.to_string());
+                        let is_given_up = error.outcome() == Outcome::Unknown
+                            && error.reason() == Some(Reason::UnknownProducer);
+                        self.log.lock().ignore_poison().given_up += u64::from(is_given_up);
                     }
                     match error.outcome() {
                         Outcome::NotWritten => Answer::Refused,

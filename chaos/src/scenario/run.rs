@@ -67,6 +67,8 @@ pub struct Run {
     lifted: Mutex<Option<Duration>>,
     /// Nodes whose copies are not checked at the end, with the reasons.
     excused: BTreeMap<u32, &'static str>,
+    /// True if every replica has lost batches. A leader may then be unable to tell whether it has a batch that was in flight.
+    pub(super) has_damaged_all_copies: bool,
     /// Open files of each node at the start.
     open_before: BTreeMap<u32, figures::OpenFiles>,
     /// Durations of the refusals that a probe got.
@@ -110,6 +112,7 @@ impl Run {
             silenced: BTreeSet::new(),
             lifted: Mutex::default(),
             excused: BTreeMap::new(),
+            has_damaged_all_copies: false,
             open_before: BTreeMap::new(),
             probed: Vec::new(),
             times_max: show.times_max,

@@ -221,6 +221,7 @@ async fn damaged_everywhere(run: &mut Run, table: &[[Damage; 3]]) -> anyhow::Res
     let copies = written(run).await?;
     let before = copies.stop_all(run)?;
     copies.strike_all(table)?;
+    run.has_damaged_all_copies = true;
     run.say("all copies are damaged");
     let started = run.now();
     for spu in NODES {

@@ -119,7 +119,10 @@ impl Run {
         }
         // A producer without idempotence gets UNKNOWN where an idempotent one repeats the batch.
         for load in self.loads.iter().filter(|load| load.spec().idempotent) {
-            if let (failed, Some(why)) = load.with_log(|log| log.failed.clone()) {
+            let excused = if self.has_damaged_all_copies { load.with_log(|log| log.given_up) } else { 0 };
+            if let (failed, Some(why)) = load.with_log(|log| log.failed.clone())
+                && failed > excused
+            {
                 self.outcome.reasons.push(format!("{failed} records failed, the first: {why}"));
             }
         }
