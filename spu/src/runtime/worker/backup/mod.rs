@@ -2,4 +2,3 @@
 
 pub(crate) mod copied;
 pub(crate) mod refills;
-pub(crate) mod store_start;

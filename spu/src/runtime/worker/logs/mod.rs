@@ -6,6 +6,7 @@ mod due;
 mod local_log;
 pub(crate) mod remote;
 pub(crate) mod replica;
+pub(crate) mod store_start;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod waiting_followers;

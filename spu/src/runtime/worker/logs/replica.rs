@@ -10,12 +10,12 @@ use plimsoll_storage::log::{CleaningPolicy, FlushPolicy, LogSettings, OnPressure
 use plimsoll_storage::volume::Volume;
 use tokio::sync::oneshot;
 
+use super::store_start::StoreStart;
 use super::waiting_followers::WaitingFollowers;
 use crate::replica::{CleaningReports, EpochEnd, Follower, Leader, StopReason, WaitingAcks};
 use crate::runtime::meter::Stopwatch;
 use crate::runtime::meter::survey::Tracked;
 use crate::runtime::request::ProduceResult;
-use crate::runtime::worker::backup::store_start::StoreStart;
 
 /// The replicas of one volume.
 pub(crate) type Replicas = BTreeMap<PartitionId, Replica>;

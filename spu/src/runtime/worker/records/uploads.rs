@@ -17,10 +17,10 @@ use plimsoll_tier::{BLOCK_BYTES, CopySource, Local, Piece, Retention};
 use crate::runtime::convert::aborted_to_wire;
 use crate::runtime::worker::accounts::spill::Spill;
 use crate::runtime::worker::backup::copied::CopiedLogs;
-use crate::runtime::worker::backup::store_start::SeenStart;
 use crate::runtime::worker::logs::LocalLogs;
 use crate::runtime::worker::logs::remote::{Progress, STALLED_AFTER};
 use crate::runtime::worker::logs::replica::Role;
+use crate::runtime::worker::logs::store_start::SeenStart;
 
 /// The pause between two looks grows with the number of tiered logs, up to [`PAUSE_MAX`].
 const PAUSE_PER_LOG: Duration = Duration::from_micros(200);
