@@ -96,6 +96,13 @@ impl v1::VolumeFacts {
     }
 }
 
+impl v1::ReplicaAssignment {
+    /// True if its volume, which is among these, refuses the topic. The replica can't catch up then.
+    pub fn is_refused(&self, topic_id: &[u8], volumes: &[v1::VolumeFacts]) -> bool {
+        volumes.iter().any(|volume| volume.volume_id == self.volume_id && volume.refuses(topic_id))
+    }
+}
+
 impl v1::ProcessFacts {
     /// Largest number of unreachable leaders that a node names.
     pub const UNREACHABLE_MAX: usize = 64;

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::Scenario;
-use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE};
+use super::bars::NOTHING_FILLS;
 use super::kills::serves_reads;
 use super::run::{Run, TOPIC};
 use crate::cluster::{CONTROLLERS, Topology, find_earlier_binary};
@@ -24,7 +24,6 @@ const WHILE_DOWN: u32 = 40;
 const BETWEEN_STEPS: u32 = 600;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    const NO_FULL_DISK: &str = "no disk is full";
     let scenario = Scenario::new(
         "rolling-upgrade",
         "server by server, this build replaces an earlier one; all go back and return; then the feature level rises",
@@ -39,13 +38,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
                 ..super::three_nodes()
             })
             .within(Duration::from_secs(1200))
-            .without(&[
-                (Bar::Detect, NO_FULL_DISK),
-                NO_REROUTE,
-                (Bar::Recover, NO_FULL_DISK),
-                (Bar::LogLines, "restarts are no episode of a disk"),
-                EVERY_PARTITION,
-            ]),
+            .without(NOTHING_FILLS),
     ]
 }
 

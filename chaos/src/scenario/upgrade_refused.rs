@@ -9,7 +9,7 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::v1::Reason;
 
 use super::Scenario;
-use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE};
+use super::bars::NOTHING_FILLS;
 use super::run::Run;
 use super::upgrade::{start_controller, start_spu, stop_controller, stop_spu};
 use crate::cluster::{CONTROLLERS, Topology};
@@ -20,7 +20,6 @@ const LIMIT_BYTES: u64 = 2 << 20;
 const VALUE_BYTES: usize = 250 << 10;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    const NO_FULL_DISK: &str = "no disk is full";
     let scenario = Scenario::new(
         "rolling-upgrade-refused",
         "a rolling upgrade and the way back, while a flood and a topic that keeps unread records are refused",
@@ -33,13 +32,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
                 ..Topology::three_nodes(VolumeSpec::of_bytes(DISK_BYTES))
             })
             .within(Duration::from_secs(600))
-            .without(&[
-                (Bar::Detect, NO_FULL_DISK),
-                NO_REROUTE,
-                (Bar::Recover, NO_FULL_DISK),
-                (Bar::LogLines, "restarts are no episode of a disk"),
-                EVERY_PARTITION,
-            ]),
+            .without(NOTHING_FILLS),
     ]
 }
 

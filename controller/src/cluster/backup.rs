@@ -60,7 +60,7 @@ fn undo_recent_trims(applying: &mut Applying<'_>) {
         |partition: &Partition| partition.remote.as_ref().is_some_and(|log| log.listed_start() < log.start);
     for (id, topic) in &mut applying.state.topics {
         if topic.config.remote_storage && topic.partitions.iter().any(is_trimmed) {
-            for log in Arc::make_mut(topic).partitions.iter_mut().filter_map(|it| it.remote.as_deref_mut()) {
+            for log in Arc::make_mut(topic).remote_logs_mut() {
                 log.start = log.listed_start();
             }
             applying.touched.topics.insert(*id);
@@ -148,7 +148,7 @@ fn start_afresh(applying: &mut Applying<'_>, store: &mut v1::ObjectStoreInfo) ->
     store.backup = store.backup.map(|backup| begun(backup.interval_ms, applying.time_ms));
     store.emptied_stores.clear();
     for (id, topic) in &mut applying.state.topics {
-        for log in Arc::make_mut(topic).partitions.iter_mut().filter_map(|it| it.remote.as_deref_mut()) {
+        for log in Arc::make_mut(topic).remote_logs_mut() {
             let v1::RemoteLog { start, version, recovered_epoch, .. } = *log;
             *log = v1::RemoteLog {
                 start,

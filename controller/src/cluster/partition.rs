@@ -257,6 +257,11 @@ impl Topic {
         self.config.flush() == v1::FlushPolicy::Ack && !self.was_not_synced
     }
 
+    /// What the partitions have in the object store.
+    pub(super) fn remote_logs_mut(&mut self) -> impl Iterator<Item = &mut v1::RemoteLog> {
+        self.partitions.iter_mut().filter_map(|partition| partition.remote.as_deref_mut())
+    }
+
     /// The topic as users see it.
     pub fn describe(&self, id: TopicId) -> v1::TopicInfo {
         let info = self.to_info(id);

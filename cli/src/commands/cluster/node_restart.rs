@@ -88,8 +88,7 @@ fn other(
     };
     // The offsets of groups are written on full disks, too.
     let needs_room = topic.config.unwrap_or_default().offsets_area_bytes == 0;
-    let is_refused =
-        volumes.iter().any(|volume| volume.volume_id == replica.volume_id && volume.refuses(&topic.topic_id));
+    let is_refused = replica.is_refused(&topic.topic_id, volumes);
     let volume = node.volumes.iter().find(|volume| volume.volume_id == replica.volume_id);
     let is_full = is_refused || volume.is_some_and(|volume| volume.state() == VolumeState::WriteOffline);
     let is_in_sync = partition.in_sync.contains(&replica.spu_id);

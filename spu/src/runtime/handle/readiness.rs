@@ -68,8 +68,7 @@ fn is_catching_up(
     };
     let has_room = VolumeId::from_slice(&replica.volume_id)
         .is_ok_and(|volume| image.volume_state(spu, volume) == VolumeState::Writable);
-    let is_refused =
-        volumes.iter().any(|volume| volume.volume_id == replica.volume_id && volume.refuses(&topic.topic_id));
+    let is_refused = replica.is_refused(&topic.topic_id, volumes);
     let has_leader =
         image.spus.get(&SpuId(partition.leader)).is_some_and(|leader| leader.state() != SpuState::Offline);
     has_room && !is_refused && has_leader && !partition.in_sync.contains(&spu.0)
