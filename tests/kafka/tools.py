@@ -74,8 +74,7 @@ def topics(tools: Tools) -> None:
     tools.run("topics --create --topic __placed --replica-assignment 3:1,2:3 --config compression.type=lz4")
     tools.run("topics --alter --topic __placed --partitions 3 --replica-assignment 3:1,2:3,1:2")
     assert tools.replicas("__placed") == [[3, 1], [2, 3], [1, 2]]
-    inherited = "message.timestamp.after.max.ms=3600000"
-    said = tools.run("topics --describe --topic __placed", f"Configs: compression.type=lz4,{inherited}$")
+    said = tools.run("topics --describe --topic __placed", "Configs: compression.type=lz4$")
     [topic_id] = re.findall(r"TopicId: (\S+)", said)
     tools.run(
         f"topics --describe --topic-id={topic_id}", r"Topic: __placed\tPartition: 2\tLeader: 1\tReplicas: 1,2"

@@ -62,6 +62,7 @@ pub fn describe(topic: &TopicInfo) -> Vec<Setting> {
     if topic.name == OFFSETS_TOPIC {
         own.given.insert(POLICY.to_owned(), "compact".to_owned());
     }
+    let built_in = Settings::built_in();
     let default = |known: &KafkaSetting| match settings::kafka::named(known.name) == Some(MIN_IN_SYNC) {
         true => Some(topic.config?.min_in_sync.to_string()),
         false => known.default.map(str::to_owned),
@@ -69,6 +70,9 @@ pub fn describe(topic: &TopicInfo) -> Vec<Setting> {
     let setting = |known: &KafkaSetting| {
         let (value, source) = match (own.given.get(known.name), own.inherited.get(known.name)) {
             (Some(value), _) => (value.clone(), Source::Topic),
+            (None, Some(value)) if built_in.get(known.name) == Some(value.as_str()) => {
+                (value.clone(), Source::Default)
+            }
             (None, Some(value)) => (value.clone(), Source::Cluster),
             (None, None) => (default(known)?, Source::Default),
         };
@@ -109,6 +113,15 @@ impl Settings {
         {
             own.inherited.remove(*name);
         }
+        own
+    }
+
+    /// What a new topic inherits in a cluster that has set no defaults.
+    fn built_in() -> Self {
+        let mut defaults = TopicDefaults::default();
+        defaults.limit_future_times();
+        let mut own = Self::default();
+        own.inherit(&defaults);
         own
     }
 

@@ -274,6 +274,17 @@ fn a_default_of_the_cluster_acts_but_is_no_setting_of_the_topic() {
 }
 
 #[test]
+fn the_limit_for_future_times_is_a_default_unless_the_cluster_has_its_own() {
+    for (limit_ms, source) in [(3_600_000, Source::Default), (5000, Source::Cluster)] {
+        let defaults = TopicDefaults { values: [(TIMESTAMP_AFTER_MAX.field.to_owned(), limit_ms)].into() };
+        let mut config = config(&[]);
+        let topic = TopicInfo { inherited: Some(defaults.fill(&mut config)), ..native(config) };
+        let shown = describe(&topic).into_iter().find(|it| it.name == "message.timestamp.after.max.ms");
+        assert_eq!(shown.map(|it| (it.value, it.source)), Some((limit_ms.to_string(), source)));
+    }
+}
+
+#[test]
 fn a_default_that_another_client_turned_off_does_not_come_back() {
     let mut topic = inheriting(&[]);
     topic.config.as_mut().expect("complete").retention_ms = 0;
