@@ -251,7 +251,10 @@ async fn below_the_minimum_a_refusal_appends_nothing_and_consumes_no_sequence() 
         ..job(1, Acks::All, batch(b"b"))
     };
     // Until the node knows the smaller set, the answer waits for a member that does not fetch.
-    while refusal(produce(cluster.node(1), short()).await).reason() != Reason::NotEnoughInSync {}
+    let until = cluster.host.clock.now() + LIMIT;
+    while refusal(produce(cluster.node(1), short()).await).reason() != Reason::NotEnoughInSync {
+        assert!(cluster.host.clock.now() < until, "the leader still takes records");
+    }
     let end = || cluster.node(1).handle.replication().replica_state(&crate::runtime::testing::PARTITION);
     let before = end().await.expect("it stands").log_end;
     for _ in 0..3 {
