@@ -148,8 +148,9 @@ async fn sustains(run: &mut Run, partitions: &[u32]) -> anyhow::Result<u64> {
 }
 
 async fn unaffected(run: &mut Run) -> anyhow::Result<()> {
-    run.flowing(3, 300, 512).await?;
+    // Before any load, which could send a replica of each partition to the node with the least growth.
     run.plain_topic("elsewhere", TopicConfig { partitions: 10, ..TopicConfig::default() }).await?;
+    run.flowing(3, 300, 512).await?;
     let spu = run.a_leader()?;
     let image = run.client.metadata();
     let topic = image.topic_by_name("elsewhere").context("the topic")?.clone();
