@@ -257,7 +257,7 @@ impl Topic {
         self.config.flush() == v1::FlushPolicy::Ack && !self.was_not_synced
     }
 
-    /// What the partitions have in the object store.
+    /// The logs of its partitions in the object store.
     pub(super) fn remote_logs_mut(&mut self) -> impl Iterator<Item = &mut v1::RemoteLog> {
         self.partitions.iter_mut().filter_map(|partition| partition.remote.as_deref_mut())
     }

@@ -116,7 +116,7 @@ impl Settings {
         own
     }
 
-    /// What a new topic inherits in a cluster that has set no defaults.
+    /// The settings that a new topic inherits in a cluster without defaults of its own.
     fn built_in() -> Self {
         let mut defaults = TopicDefaults::default();
         defaults.limit_future_times();
