@@ -80,7 +80,10 @@ def skipped(skip: str) -> Counts:
 
 
 def new_seeds(logs: Path) -> Counts:
-    """Runs PLIMSOLL_SEEDS seeds from PLIMSOLL_SEED on, or from a random number."""
+    """Runs PLIMSOLL_SEEDS seeds from PLIMSOLL_SEED on, or from a random number.
+
+    With fewer than the usual number, the part is incomplete.
+    """
     build(Build.OPTIMISED, ("--test", "simulation"))
     first = int(os.environ.get("PLIMSOLL_SEED", random.randrange(1 << 30) << 9))
     seeds = range(first, first + int(os.environ.get("PLIMSOLL_SEEDS", NEW_SEEDS)))
@@ -91,7 +94,10 @@ def new_seeds(logs: Path) -> Counts:
         Job(f"seed {seed} on one machine", [*simulate, str(seed), "--one-machine"], limit_s=SEED_LIMIT_S)
         for seed in seeds
     ]
-    return total(run_jobs(jobs, machine.cores(), logs))
+    found = total(run_jobs(jobs, machine.cores(), logs))
+    if len(seeds) < NEW_SEEDS:
+        return found + skipped(f"seeds-new: only {len(seeds)} of {NEW_SEEDS} seeds ran")
+    return found
 
 
 def object_store(logs: Path) -> Counts:

@@ -10,8 +10,8 @@ from unittest import mock
 
 import proofs
 from clone import CloneTest
-from memory import PASSED, Memory, Run
-from parts import EVERY_CHANGE, PARTS, Part, Runner, script
+from memory import INCOMPLETE, PASSED, Memory, Run, outcome_of
+from parts import EVERY_CHANGE, NEW_SEEDS, PARTS, Part, Runner, new_seeds, script
 from results import ROOT, Counts
 from suites import MERGE_S, main
 
@@ -38,6 +38,16 @@ class TableTest(unittest.TestCase):
         calls = re.findall(r"\bproof\((\".*?)\)", (ROOT / "tests/suite/parts.py").read_text(), re.DOTALL)
         expected = [*(proof.name for proof in proofs.PROOFS), *proofs.SCRIPTS]
         self.assertCountEqual(re.findall(r"[\w-]+", " ".join(calls)), expected)
+
+    def test_a_run_with_fewer_seeds_is_no_pass(self) -> None:
+        self.enterContext(mock.patch.multiple("parts", build=mock.DEFAULT, run_jobs=mock.DEFAULT))
+        self.enterContext(mock.patch("parts.total", return_value=Counts(passed=1)))
+        for seeds, outcome in ((NEW_SEEDS - 1, INCOMPLETE), (NEW_SEEDS, PASSED)):
+            with (
+                mock.patch.dict(os.environ, PLIMSOLL_SEEDS=str(seeds)),
+                contextlib.redirect_stdout(io.StringIO()),
+            ):
+                self.assertEqual(outcome_of(new_seeds(Path())), outcome)
 
 
 class SuiteTest(CloneTest):
