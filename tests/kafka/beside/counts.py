@@ -4,6 +4,7 @@ Run it on a quiet machine. Under load, the counts of writes are higher, and thos
 """
 
 import argparse
+import contextlib
 import dataclasses
 import json
 import platform
@@ -96,6 +97,14 @@ def count(cluster: CountedCluster, servers: Servers, name: str) -> Counts:
     return (busy + idle * -idle_share) * (1 / units)
 
 
+def count_when_quiet(cluster: CountedCluster, servers: Servers, name: str) -> Counts:
+    """A busy moment of the machine spoils one measurement. A busy machine spoils them all."""
+    for _ in range(ATTEMPTS - 1):
+        with contextlib.suppress(Missing):
+            return count(cluster, servers, name)
+    return count(cluster, servers, name)
+
+
 def measure(binary: Path, builds: Path, folder: Path, names: Sequence[str]) -> Table:
     need(valgrind="valgrind", vgdb="valgrind")
     program, found = load_program(builds), {}
@@ -103,7 +112,7 @@ def measure(binary: Path, builds: Path, folder: Path, names: Sequence[str]) -> T
     for nodes in sorted({WORKLOADS[name].nodes for name in names}):
         with CountedCluster(binary, folder / f"{nodes}-nodes", nodes, byte_limit=8 << 30) as cluster:
             for name in (name for name in names if WORKLOADS[name].nodes == nodes):
-                counts = dataclasses.asdict(count(cluster, of_plimsoll(program, cluster), name))
+                counts = dataclasses.asdict(count_when_quiet(cluster, of_plimsoll(program, cluster), name))
                 found[name] = {what: round(value, 1) for what, value in counts.items()}
     return found
 
