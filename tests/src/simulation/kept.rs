@@ -517,6 +517,8 @@ impl Kept<'_> {
             return Err(format!("the protection of {TOPIC} does not hold: {refusals:?}").into());
         }
         admin.alter_topic(AlterTopicRequest { is_protected: Some(false), ..change }).await?;
+        // The groups have not read the last record, so the trim is a real loss for them.
+        witness::has_happened(self.observer, Trouble::Unread);
         retry(self.observer, "trim the topic", async || {
             for trim in admin.plan_trim(TOPIC, &[], TrimTo::All).await? {
                 admin.delete_records(trim.partition, trim.before).await?;

@@ -58,6 +58,11 @@ pub(super) fn note_troubles(observer: &Observer) {
     }
 }
 
+/// Tells the witness of a trouble that is over too soon for its next look.
+pub(super) fn has_happened(observer: &Observer, trouble: Trouble) {
+    observer.told.borrow_mut().witness.witness.trouble(observer.host.clock.now(), trouble, None);
+}
+
 /// Asks for health once. Returns false if no controller answers.
 async fn ask(observer: &Observer) -> Result<bool, Problem> {
     let Ok(looked) = Box::pin(health::look(&observer.client, &observer.host)).await else { return Ok(false) };
