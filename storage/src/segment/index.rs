@@ -15,7 +15,7 @@
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::numbers::saturate;
 
-use super::{BLOCK_BYTES, FileKind, path_of};
+use super::{BLOCK_BYTES, FileKind, INDEX_ENTRIES, path_of, whole_blocks};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 
 const VERSION: u16 = 1;
@@ -171,6 +171,12 @@ pub(crate) struct IndexFile {
 }
 
 impl IndexFile {
+    /// The blocks that the index of a full segment of this size takes at most.
+    pub(super) fn bytes_max(segment_bytes: u64) -> u64 {
+        let entries = (segment_bytes / BLOCK_BYTES).min(INDEX_ENTRIES);
+        whole_blocks(ENTRIES_AT + entry_bytes(saturate::<usize>(entries)))
+    }
+
     pub(crate) fn new(file: Box<dyn DiskFile>, kind: IndexKind, base_offset: Offset) -> Self {
         Self { file, kind, base_offset }
     }

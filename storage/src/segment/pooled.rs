@@ -15,8 +15,6 @@ use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 pub(crate) const POOL_DIR: &str = "ahead";
 /// Most segments that are kept ready.
 pub(crate) const POOLED_MAX: u32 = 16;
-/// Blocks for the index entries of a whole segment.
-const INDEX_BYTES: u64 = 24 * 1024;
 const INDEXES: [(FileKind, IndexKind); 2] =
     [(FileKind::Index, IndexKind::Offsets), (FileKind::TimeIndex, IndexKind::Times)];
 /// The log comes last: as long as that file does not exist, the segment does not exist.
@@ -65,7 +63,7 @@ impl PooledSegment {
         let make = |kind| disk.open(&path_of(&dir, self.number, kind), OpenMode::CreateNew);
         // The files stay empty. To change a part of a written block, the filesystem may have to read it first.
         for (kind, _) in INDEXES {
-            make(kind)?.allocate(0, INDEX_BYTES)?;
+            make(kind)?.allocate(0, IndexFile::bytes_max(self.bytes))?;
         }
         make(FileKind::Log)?.allocate(0, self.bytes)?;
         disk.open(&self.owner_path(), OpenMode::CreateNew)?.allocate(0, BLOCK_BYTES)?;

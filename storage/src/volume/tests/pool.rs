@@ -50,3 +50,18 @@ fn the_rolls_of_the_cleaner_ask_for_no_segments() {
     assert!(worker.volume.cleaning(&partition(0)).unwrap().passes >= 5);
     assert_eq!(write(&mut worker, 0, 40_000, 30), [LARGE].into(), "now appends fill the segments");
 }
+
+#[test]
+fn small_segments_from_the_pool_take_no_more_room_than_the_volume_counts() {
+    let disk = MemoryDisk::new(MemoryDiskSettings::plain(256 * MIB));
+    let mut worker = Worker::start(&disk, Duration::from_secs(10), 1, &with_segments(SMALL));
+    let uncounted_bytes = |worker: &Worker| {
+        let facts = worker.volume.facts();
+        (256 * MIB - disk.available_bytes()).saturating_sub(facts.used_bytes + facts.preallocated_bytes)
+    };
+    assert_eq!(write(&mut worker, 0, 40_000, 60), [SMALL].into());
+    let before = uncounted_bytes(&worker);
+    write(&mut worker, 0, 40_000, 100);
+    let after = uncounted_bytes(&worker);
+    assert!(after < before + SMALL, "{before} bytes were not counted, and 100 segments later {after}");
+}
