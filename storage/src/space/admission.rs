@@ -74,10 +74,17 @@ pub fn admit(view: &LevelView, ledger: &SpaceLedger, reclaim: RunningReclaim, de
             wait_or_refuse(view, ledger, demand, room_comes && enough && by_bytes)
         }
         DiskLevel::Normal | DiskLevel::Reclaim | DiskLevel::Throttle | DiskLevel::ReadOnly => {
-            if ledger.fits(demand.class, demand.bytes) {
+            // The read-only mark can equal the reserve, so the last batch may reach into the reserve. Otherwise the volume
+            // would refuse records above its mark, and keep its leaders for good.
+            let is_above_reserve = ledger.free() >= ledger.floor(WriteClass::Produce);
+            let class = match demand.class {
+                WriteClass::Produce if is_above_reserve => WriteClass::FollowerCatchUp,
+                class => class,
+            };
+            if ledger.fits(class, demand.bytes) {
                 return Verdict::Accept;
             }
-            let free = ledger.free_for(demand.class).saturating_add(reclaim.bytes_to_come);
+            let free = ledger.free_for(class).saturating_add(reclaim.bytes_to_come);
             wait_or_refuse(view, ledger, demand, room_comes && free >= demand.bytes)
         }
     }
@@ -148,15 +155,16 @@ mod tests {
     #[test]
     fn the_ledger_decides_to_the_byte_while_the_level_is_open() {
         for level in [DiskLevel::Normal, DiskLevel::Reclaim, DiskLevel::Throttle] {
-            assert_eq!(ask(level, 5000, 0, WriteClass::Produce, 4599, 0), Verdict::Accept);
-            assert_eq!(ask(level, 5000, 0, WriteClass::Produce, 4600, 0), Verdict::Accept);
-            assert!(refused(ask(level, 5000, 0, WriteClass::Produce, 4601, 0)));
+            assert_eq!(ask(level, 5000, 0, WriteClass::Produce, 4700, 0), Verdict::Accept);
+            assert!(refused(ask(level, 5000, 0, WriteClass::Produce, 4701, 0)));
+            assert_eq!(ask(level, 400, 0, WriteClass::Produce, 100, 0), Verdict::Accept);
+            assert!(refused(ask(level, 399, 0, WriteClass::Produce, 1, 0)));
         }
     }
 
     #[test]
     fn a_covering_reclaim_delays_and_a_smaller_one_does_not() {
-        let ask = |coming, waited| ask(DiskLevel::Reclaim, 5000, coming, WriteClass::Produce, 4700, waited);
+        let ask = |coming, waited| ask(DiskLevel::Reclaim, 5000, coming, WriteClass::Produce, 4800, waited);
         assert!(refused(ask(99, 0)));
         assert!(delayed(ask(100, 0)));
         assert!(delayed(ask(100, 749)));

@@ -69,6 +69,27 @@ fn a_foreign_fill_refuses_at_once_and_room_readmits_within_two_seconds() {
 }
 
 #[test]
+fn a_volume_whose_mark_is_its_reserve_is_read_only_when_it_refuses_a_batch() {
+    const RESERVE: u64 = 2 << 20;
+    for batch_bytes in [10, 1000, 20_000] {
+        let (disk, mut volume) = world(16 << 20);
+        assert_eq!(volume.space().marks().bytes(DiskLevel::ReadOnly).enter, RESERVE);
+        disk.take_bytes(disk.available_bytes() - RESERVE - (100 << 10));
+        let value = vec![b'v'; batch_bytes];
+        for step in 0.. {
+            let at = s(2) + Duration::from_millis(50) * step;
+            sample(&mut volume, &disk, at);
+            let batch = batch(&[&value], None);
+            if volume.append_as_leader(&partition(0), batch, LeaderEpoch(1), at, WALL_MS).is_err() {
+                break;
+            }
+        }
+        assert_eq!(volume.level().level, DiskLevel::ReadOnly, "batches of {batch_bytes} bytes");
+        assert!(disk.available_bytes() >= RESERVE - (64 << 10), "only one batch reaches into the reserve");
+    }
+}
+
+#[test]
 fn a_real_enospc_changes_the_level_in_the_same_call_and_nothing_is_written() {
     let (disk, mut volume) = world(64 << 20);
     while volume.facts().preallocated_bytes > 4096 || volume.log(&partition(0)).unwrap().log_end == offset(0)
