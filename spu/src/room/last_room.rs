@@ -97,18 +97,18 @@ impl LastRoom {
         let was_short = self.is_short;
         self.is_short = space.throttle.holds(space.free_bytes, was_short);
         if !self.is_short {
-            self.review_at_bytes = account.gained_bytes() + (space.free_bytes - space.throttle.enter);
+            self.plan_review(account, space.free_bytes - space.throttle.enter);
             return;
         }
         if !was_short {
             account.count_from(&stored_sizes);
         }
-        let mut safe_bytes = until_mark(space.room());
+        let mut distance_bytes = space.room();
         for (topic, grown_bytes) in account.growths() {
             let marks = space.marks_of(grown_bytes);
             let was_refused = refused_before.contains(&topic);
             if !marks.holds(space.free_bytes, was_refused) {
-                safe_bytes = safe_bytes.min(until_mark(space.free_bytes.saturating_sub(marks.enter)));
+                distance_bytes = distance_bytes.min(space.free_bytes.saturating_sub(marks.enter));
                 continue;
             }
             // Such a topic goes on together with its volume, so it needs no refusal of its own.
@@ -119,16 +119,16 @@ impl LastRoom {
             if was_refused || space.free_bytes + exceptions.freeable_bytes() < marks.exit {
                 self.refused.insert(topic);
             } else {
-                safe_bytes = safe_bytes.min(space.margin());
+                distance_bytes = distance_bytes.min(space.margin());
             }
         }
-        self.review_at_bytes = account.gained_bytes() + safe_bytes;
+        self.plan_review(account, distance_bytes);
     }
-}
 
-/// The bytes that a topic can write until it meets its mark, which rises meanwhile.
-fn until_mark(distance_bytes: u64) -> u64 {
-    distance_bytes / (GROWTH_FACTOR + 1) * GROWTH_FACTOR
+    /// The next review comes halfway to the nearest mark: a topic's mark rises as it grows, and its indexes take room too.
+    fn plan_review(&mut self, account: &GrowthAccount, distance_bytes: u64) {
+        self.review_at_bytes = account.gained_bytes() + distance_bytes / 2;
+    }
 }
 
 /// Questions.

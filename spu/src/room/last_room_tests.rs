@@ -116,6 +116,16 @@ fn a_flood_gets_three_quarters_of_the_room_and_a_second_one_three_quarters_of_th
 }
 
 #[test]
+fn a_flood_is_refused_in_time_although_its_indexes_take_room() {
+    let mut disk = Disk::with_room(500 * GIB);
+    while disk.write(0) {
+        disk.free_bytes -= BATCH / 8;
+    }
+    // Of the last 30 GiB, the records take 20.6, and their indexes 2.6.
+    assert_eq!(disk.space().room() * 10 / GIB, 68);
+}
+
+#[test]
 fn equal_topics_use_nearly_all_the_room() {
     assert_eq!(Disk::with_room(30 * GIB - 1).flood(&[0, 1, 2, 3, 4, 5]), 28.4);
 }
