@@ -11,7 +11,7 @@ use plimsoll_proto::disk::{DiskCause, DiskLevel, WriteClass};
 
 use super::marks::percent_of;
 
-/// Returns the default size of the space that producers can't use: 1 % of the capacity, at least 2 MiB
+/// Returns the default free space below which producers are refused: 1 % of the capacity, at least 2 MiB
 /// and at most 20 GiB, the default ReadOnly mark of a large volume.
 pub fn default_reserve_bytes(capacity_bytes: u64) -> u64 {
     percent_of(capacity_bytes, 1).clamp(2 << 20, 20 << 30)
@@ -47,8 +47,8 @@ pub struct SpaceLedger {
 }
 
 impl SpaceLedger {
-    /// Creates a ledger that refuses all writes until the first [`SpaceLedger::observe`]. Producers can't use
-    /// the last `reserve_bytes` of the disk; see [`default_reserve_bytes`].
+    /// Creates a ledger that refuses all writes until the first [`SpaceLedger::observe`]. Producers are refused
+    /// with less than `reserve_bytes` free; see [`default_reserve_bytes`].
     pub fn new(reserve_bytes: u64) -> Self {
         Self {
             free_at_sample: 0,

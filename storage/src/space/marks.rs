@@ -157,7 +157,7 @@ pub struct VolumeShape {
     pub active_replicas: u64,
     /// True if allocation really reserves space. If not, every mark is higher by one exit step.
     pub reserves: bool,
-    /// Free bytes that producers can't use. If the ReadOnly mark would be lower, every mark is higher by the
+    /// With fewer free bytes, producers are refused. If the ReadOnly mark would be lower, every mark is higher by the
     /// difference. Otherwise the volume would refuse producers, and its leaders would stay.
     pub reserve_bytes: u64,
 }

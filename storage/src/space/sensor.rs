@@ -46,7 +46,7 @@ pub struct OwnUse {
     pub active_replicas: u64,
     /// True if allocation really reserves space; see [`crate::fs::Disk::reserves`].
     pub reserves: bool,
-    /// Free bytes that producers can't use.
+    /// With fewer free bytes, producers are refused.
     pub reserve_bytes: u64,
 }
 

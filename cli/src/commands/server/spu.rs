@@ -124,7 +124,7 @@ const KEYS: &[Key] = &[
         "reserve",
         Kind::Size,
         "2MiB",
-        "Free bytes of each volume that producers may not use; replication and consumer groups may",
+        "Free bytes of a volume below which producers are refused; replication and consumer groups go on",
     )
     .absent("1 % of the volume, 2MiB to 20GiB"),
     key(
