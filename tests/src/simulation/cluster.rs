@@ -38,20 +38,19 @@ const LIMIT: Duration = Duration::from_secs(240);
 const AFTERMATH_LIMIT: Duration = Duration::from_secs(600);
 
 /// Number of log lines that a server may write in a run, besides [`LOG_LINES_PER_FAULT`] for each fault of
-/// the whole cluster. Refused requests must not add lines, although there are hundreds of them.
-const LOG_LINES: u64 = 30;
+/// the whole cluster, and one for each of the [`orders`]. Refused requests must not add lines, although there are hundreds of them.
+const LOG_LINES: u64 = 28;
 const LOG_LINES_PER_FAULT: u64 = 2;
 /// In an aftermath a disk can fill once for each of three workloads, with ten lines each time.
 const AFTERMATH_LOG_LINES: u64 = 30;
-/// The leading controller logs when a topic is created, spills and gets a replica, and when it stops and resumes on a disk that fills twice.
-const LOG_LINES_PER_TOPIC: u64 = 7;
-/// Kafka clients add two topics, and the settings of two groups. The drain of a disk adds three topics and
-/// two events, the lack of memory two of each, and the trials of the witness one topic more. The topic that keeps unread records
-/// is altered once more, and has an alert, which may come and go twice.
+/// The leading controller logs when a topic spills and gets a replica, and when it stops and resumes on a disk that fills twice.
+const LOG_LINES_PER_TOPIC: u64 = 6;
+/// Kafka clients add two topics. The drain of a disk adds three topics and two events, the lack of memory two of each, and the trials
+/// of the witness one topic more. The topic that keeps unread records has an alert, which may come and go twice.
 const FEATURE_LOG_LINES: [(Feature, u64); 6] = [
-    (Feature::Kafka, 2 * LOG_LINES_PER_TOPIC + 2),
+    (Feature::Kafka, 2 * LOG_LINES_PER_TOPIC),
     (Feature::Aging, LOG_LINES_PER_TOPIC),
-    (Feature::Kept, LOG_LINES_PER_TOPIC + 5),
+    (Feature::Kept, LOG_LINES_PER_TOPIC + 4),
     (Feature::DiskDrain, 3 * LOG_LINES_PER_TOPIC + 2),
     (Feature::Memory, 2 * LOG_LINES_PER_TOPIC + 2),
     (Feature::Witness, 3 * LOG_LINES_PER_TOPIC + 2),
@@ -286,21 +285,17 @@ fn bounds(told: &RunFacts, plan: &Plan, logged: &LogLines) -> Vec<Event> {
             .map(|(_, lines)| lines)
             .sum::<u64>()
         + LOG_LINES_PER_RESTART * told.wanted.restarts
-        + upgrade::log_lines(plan.features.first_level())
         + automatic_moves(told)
-        + commits_of_dividers(told)
-        + releases(told);
+        + orders(told);
     let servers = Node::SERVERS.map(|node| node.to_string());
     let lines = logged.by_host().into_iter().filter(|(host, _)| servers.contains(host));
     held.chain(lines.map(|(who, lines)| Event::Logged { who, lines, budget })).collect()
 }
 
-/// These groups have no members, so each commit is an order of an operator. The leading controller logs one line for it.
-fn commits_of_dividers(told: &RunFacts) -> u64 {
+/// Number of changes that a client has ordered, such as a new topic. The leading controller logs one line for each.
+fn orders(told: &RunFacts) -> u64 {
     let Some(view) = told.truth.newest() else { return 0 };
-    let orders =
-        view.state.events().after(0).filter(|event| super::kept::DIVIDERS.contains(&event.group.as_str()));
-    saturate::<u64>(orders.count())
+    saturate::<u64>(view.state.events().after(0).filter(|event| !event.address.is_empty()).count())
 }
 
 /// Number of moves that the controllers have begun by themselves. A node logs one line when it deletes the old replica.
@@ -312,13 +307,6 @@ fn automatic_moves(told: &RunFacts) -> u64 {
         .after(0)
         .filter(|it| it.kind == "reassignment_started" && it.reason != MoveCause::Asked.name());
     saturate::<u64>(started.count())
-}
-
-/// Number of partitions that the operator has released. Each is a command of its own, which the controller logs.
-fn releases(told: &RunFacts) -> u64 {
-    let Some(view) = told.truth.newest() else { return 0 };
-    let released = view.state.events().after(0).filter(|event| event.kind == "partition_released");
-    saturate::<u64>(released.count())
 }
 
 /// Runs `work`, and a member of the consumer group on the same host if the run has a group.

@@ -58,7 +58,7 @@ const QUICK: Reader = ("kept-quick", Duration::from_millis(200));
 const SLOW: Reader = ("kept-slow", Duration::from_secs(12));
 
 /// Each of these groups commits in one partition only.
-pub(super) const DIVIDERS: [&str; PARTITIONS as usize] = ["kept-part-0", "kept-part-1"];
+const DIVIDERS: [&str; PARTITIONS as usize] = ["kept-part-0", "kept-part-1"];
 
 /// The groups of one run.
 #[derive(Clone, Copy, Debug)]

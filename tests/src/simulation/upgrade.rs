@@ -16,11 +16,6 @@ const AGAIN: Duration = Duration::from_millis(250);
 /// Longest time after the faults until every server answers.
 const FINALISED_MAX: Duration = Duration::from_secs(30);
 
-/// The leading controller logs the finalisation.
-pub(super) fn log_lines(first: FeatureLevel) -> u64 {
-    u64::from(first < FeatureLevel::NEWEST)
-}
-
 /// Raises the level at some moment of the faults, or as soon as every server answers.
 pub(super) async fn finalise(observer: &Observer) -> Result<(), Problem> {
     let Observer { host, client, told, .. } = observer;
