@@ -148,8 +148,10 @@ async fn sustains(run: &mut Run, partitions: &[u32]) -> anyhow::Result<u64> {
 }
 
 async fn unaffected(run: &mut Run) -> anyhow::Result<()> {
+    // On tmpfs, a large new segment takes the processors for up to 80 ms, whether a disk is full or not.
+    let config = TopicConfig { partitions: 10, segment_bytes: 1 << 20, ..TopicConfig::default() };
     // Before any load, which could send a replica of each partition to the node with the least growth.
-    run.plain_topic("elsewhere", TopicConfig { partitions: 10, ..TopicConfig::default() }).await?;
+    run.plain_topic("elsewhere", config).await?;
     run.flowing(3, 300, 512).await?;
     let spu = run.a_leader()?;
     let image = run.client.metadata();
