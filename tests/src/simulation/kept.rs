@@ -412,15 +412,21 @@ impl Kept<'_> {
         in_partition || in_topic
     }
 
-    /// The size that the limit counts, from the largest replica of each partition, and that limit.
-    async fn limited_bytes(&self) -> Result<(u64, u64), Problem> {
+    /// The limit of a partition or of the whole topic, whichever this run has.
+    fn limit_bytes(&self) -> u64 {
+        let config = config(&TopicConfig::default(), self.observer.told.borrow().seed);
+        config.retention_bytes.max(config.retention_topic_bytes)
+    }
+
+    /// The size that the limit counts, from the largest replica of each partition.
+    async fn limited_bytes(&self) -> Result<u64, Problem> {
         let config = config(&TopicConfig::default(), self.observer.told.borrow().seed);
         let mut bytes = 0;
         for index in 0..if config.retention_bytes > 0 { 1 } else { PARTITIONS } {
             let copies = copies::read_all(self.observer, TOPIC, index).await?;
             bytes += copies.iter().map(|copy| copy.ends.bytes).max().unwrap_or(0);
         }
-        Ok((bytes, config.retention_bytes.max(config.retention_topic_bytes)))
+        Ok(bytes)
     }
 
     /// The slow group stands still, and the quick one stays at the end.
@@ -439,13 +445,15 @@ impl Kept<'_> {
         })
         .await?;
         let taken = RefCell::new(0);
+        let can_be_full = || (*taken.borrow() + 1) * RECORD_BYTES_MAX >= self.limit_bytes();
         retry(self.observer, "get a refusal that names the slow group", async || {
             self.set_offsets(QUICK.0, &end_of).await?;
             while *taken.borrow() <= UNREAD_RECORDS_MAX {
                 match self.send(&producer).await? {
                     None => *taken.borrow_mut() += 1,
-                    Some(group) if group == SLOW.0 => break,
-                    Some(group) => return Err(format!("it names '{group}'").into()),
+                    // An earlier refusal comes from a leader that still has the former offsets of the groups.
+                    Some(group) if group == SLOW.0 && can_be_full() => break,
+                    Some(group) => return Err(format!("it names '{group}' after {taken:?} records").into()),
                 }
             }
             Ok(())
@@ -456,7 +464,7 @@ impl Kept<'_> {
         }
         witness::await_named(self.observer, async || vec![Victim::Partition(TOPIC.to_owned(), 0)]).await?;
         retry(self.observer, "see the limit hold", async || self.check_replicas(unread_from).await).await?;
-        let (before, limit) = self.limited_bytes().await?;
+        let (before, limit) = (self.limited_bytes().await?, self.limit_bytes());
         self.set_offsets(QUICK.0, &end_of).await?;
         if self.cast.holders == Holders::Committed {
             self.delete_group(SLOW.0).await?;
@@ -464,7 +472,7 @@ impl Kept<'_> {
             self.set_offsets(SLOW.0, &end_of).await?;
         }
         self.observer.host.clock.sleep(SETTLED_AFTER).await;
-        let (after, _) = self.limited_bytes().await?;
+        let after = self.limited_bytes().await?;
         // A disk that is short of room also deletes the batch that lies partly beyond the limit.
         if after + u64::from(PARTITIONS) * RECORD_BYTES_MAX < before.min(limit) {
             return Err(format!(
