@@ -28,9 +28,7 @@ use super::timeline::{Seen, Sign, Timeline};
 use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{self, Transacted};
 use super::truth::Truth;
-use super::{
-    digest, groups, kafka, network, observer, panics, producers, reader, servers, situations, upgrade,
-};
+use super::{digest, groups, kafka, network, observer, panics, producers, reader, servers, situations};
 
 /// A run hangs if it takes longer than this in simulated time.
 const LIMIT: Duration = Duration::from_secs(240);
