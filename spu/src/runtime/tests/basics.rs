@@ -254,6 +254,7 @@ async fn below_the_minimum_a_refusal_appends_nothing_and_consumes_no_sequence() 
     let until = cluster.host.clock.now() + LIMIT;
     while refusal(produce(cluster.node(1), short()).await).reason() != Reason::NotEnoughInSync {
         assert!(cluster.host.clock.now() < until, "the leader still takes records");
+        cluster.host.clock.sleep(short().timeout).await;
     }
     let end = || cluster.node(1).handle.replication().replica_state(&crate::runtime::testing::PARTITION);
     let before = end().await.expect("it stands").log_end;
