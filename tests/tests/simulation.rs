@@ -244,32 +244,13 @@ mod long_seeds {
 
     #[test]
     fn health_is_true_in_each_trial_of_the_witness() {
-        let mut trials = std::collections::BTreeSet::new();
-        for seed in 1..=30 {
-            let lines = whole_with(seed, &Features::of([Feature::Witness])).lines;
-            trials.extend(
-                lines.iter().filter_map(|line| Some(line.split_once("the witness watches")?.1.to_owned())),
-            );
-            if trials.len() == 3 {
-                return;
-            }
+        let seeds = [5, 3, 4, 8, 10, 11];
+        let lines = seeds.map(|seed| whole_with(seed, &Features::of([Feature::Witness])).lines).concat();
+        for (words, count) in [("the witness watches", 6), ("health must explain", 4)] {
+            let told = lines.iter().filter_map(|line| Some(line.split_once(words)?.1));
+            let told: std::collections::BTreeSet<_> = told.collect();
+            assert_eq!(told.len(), count, "{words} only {told:?}");
         }
-        panic!("only {trials:?}");
-    }
-
-    #[test]
-    fn health_names_the_cause_of_each_fault_of_the_witness() {
-        let mut faults = std::collections::BTreeSet::new();
-        for seed in 1..=30 {
-            let lines = whole_with(seed, &Features::of([Feature::Witness])).lines;
-            faults.extend(
-                lines.iter().filter_map(|line| Some(line.split_once("health must explain")?.1.to_owned())),
-            );
-            if faults.len() == 4 {
-                return;
-            }
-        }
-        panic!("only {faults:?}");
     }
 
     /// Compares a run with operators, relief and a consumer group in this process and in another one.
