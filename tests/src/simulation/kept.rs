@@ -464,7 +464,8 @@ impl Kept<'_> {
         }
         witness::await_named(self.observer, async || vec![Victim::Partition(TOPIC.to_owned(), 0)]).await?;
         retry(self.observer, "see the limit hold", async || self.check_replicas(unread_from).await).await?;
-        let (before, limit) = (self.limited_bytes().await?, self.limit_bytes());
+        let before = self.limited_bytes().await?;
+        let limit = self.limit_bytes();
         self.set_offsets(QUICK.0, &end_of).await?;
         if self.cast.holders == Holders::Committed {
             self.delete_group(SLOW.0).await?;
