@@ -282,6 +282,20 @@ fn configuration_is_shown_with_its_origins() {
 }
 
 #[test]
+fn a_configuration_from_a_pipe_counts() {
+    for server in ["spu", "controller", "standalone"] {
+        let (pipe, mut writer) = std::io::pipe().expect("a pipe");
+        std::io::Write::write_all(&mut writer, b"tls_ca = \"/ca.pem\"\n").expect("room in the pipe");
+        drop(writer);
+        let view = ["config", "view", server, "--config", "/dev/stdin", "-o", "json"];
+        let output = command(&view).stdin(pipe).output().expect("the binary runs");
+        let view: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let expected = serde_json::json!({"key": "tls_ca", "value": "/ca.pem", "origin": "/dev/stdin"});
+        assert!(view["values"].as_array().expect("rows").contains(&expected), "{server}: {view:#}");
+    }
+}
+
+#[test]
 fn every_format_is_told_and_watching_goes_on_until_nobody_reads() {
     assert!(plimsoll(&["version", "-o", "yaml"]).1.starts_with("---\n"));
     assert_eq!(plimsoll(&["version", "-o", "wide"]).0, 0);

@@ -41,18 +41,22 @@ impl<'de> Deserialize<'de> for Secret {
     }
 }
 
-/// Reads a TOML file. Give the type `#[serde(deny_unknown_fields)]`.
+/// Returns the values of a TOML file, if they are valid for `T`. Give that type `#[serde(deny_unknown_fields)]`.
+///
+/// Call this once for each file: a pipe is empty the second time, and an empty file is valid.
 ///
 /// # Errors
 /// [`ConfigError`] names the file and the line of the mistake.
-pub fn load_toml<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
+pub fn load_toml<T: DeserializeOwned>(path: &Path) -> Result<toml::Table, ConfigError> {
     let shown = path.display().to_string();
     let malformed = |why: String| ConfigError::Malformed { path: shown.clone(), why };
     let text = crate::text::read(path).map_err(|error| match error.kind() {
         std::io::ErrorKind::InvalidData => malformed(error.to_string()),
         _ => ConfigError::Unreadable { path: shown.clone(), why: error.to_string() },
     })?;
-    toml::from_str(&text).map_err(|error| malformed(mistake(&text, &error)))
+    // Only the parser of the text knows in which line a wrong value stands.
+    let values = toml::from_str::<T>(&text).and_then(|_| toml::from_str(&text));
+    values.map_err(|error| malformed(mistake(&text, &error)))
 }
 
 /// Names the line and its key. The parser's own message quotes the whole line, which may hold a secret.
@@ -103,7 +107,7 @@ mod tests {
         let load = |file: &[u8]| {
             #[expect(clippy::disallowed_methods, reason = "a file of the test")]
             std::fs::write(&path, file).expect("a temporary file");
-            load_toml::<Settings>(&path).map(|settings| settings.rack)
+            load_toml::<Settings>(&path).map(|values| values.try_into::<Settings>().expect("valid").rack)
         };
         let loaded = [load(text.as_bytes()), load(&utf16), load(b"rack = \"Z\xfcrich\"")];
         #[expect(clippy::disallowed_methods, reason = "a file of the test")]

@@ -556,7 +556,7 @@ pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     args.log.init()?;
     let _trimming = super::heap::keep_trimming(host, 0);
     let mut signals = Signals::install()?;
-    let file: ControllerFile = args.keys.settings()?;
+    let file: ControllerFile = args.keys.read()?.settings()?;
     let mut plan = file.plan()?;
     let listens: Vec<String> = [&plan.listen].into_iter().chain(&file.http_listen).cloned().collect();
     let host =

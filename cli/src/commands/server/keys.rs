@@ -4,7 +4,6 @@
 //! Each server has one table with all its keys. Flags, environment variables, the merging of settings and
 //! `docs/reference/configuration.md` follow from it. A test compares the table with the settings.
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -15,14 +14,14 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use plimsoll_advice::settings::parse;
 use plimsoll_host::HttpUrl;
-use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_host::config::{ByteSize, Span, load_toml};
 use plimsoll_host::tls::ServerName;
 use plimsoll_proto::settings::TopicSetting;
 use plimsoll_spu::server::NamedListener;
 use serde::de::DeserializeOwned;
 use toml::Value;
 
-use super::settings::overlaid;
+use super::settings::GivenValues;
 use super::standalone::StartTopic;
 use crate::exit::Failure;
 
@@ -246,46 +245,22 @@ pub(crate) trait Keys {
 #[derive(Clone, Debug)]
 pub(crate) struct KeyArgs<K> {
     config: Option<PathBuf>,
-    given: toml::Table,
-    /// Flag or variable from which each given value came.
-    sources: BTreeMap<String, String>,
+    given: GivenValues,
     keys: PhantomData<K>,
 }
 
-impl<K> KeyArgs<K> {
-    /// Merges the settings: the file overrides defaults, and flags and environment override the file.
-    pub(super) fn settings<T: DeserializeOwned>(self) -> Result<T, Failure> {
-        overlaid(self.config.as_deref(), self.given)
+impl<K: DeserializeOwned> KeyArgs<K> {
+    /// Adds the values of a further file, which override those of `--config`.
+    pub(super) fn add_file(&mut self, path: &Path, values: toml::Table) {
+        self.given.add_file(path, values);
     }
 
-    /// Adds values that override the file. Flags and environment override them.
-    pub(super) fn above_file(mut self, mut values: toml::Table) -> Self {
-        values.extend(self.given);
-        self.given = values;
-        self
-    }
-
-    /// Takes these keys from a further file, unless they are given otherwise.
-    pub(super) fn with_defaults_from(mut self, path: &Path, names: &[&str]) -> Result<Self, Failure> {
-        let origins = self.origins()?;
-        for (name, value) in plimsoll_host::config::load_toml::<toml::Table>(path)? {
-            if names.contains(&name.as_str()) && !origins.contains_key(&name) {
-                self.sources.insert(name.clone(), path.display().to_string());
-                self.given.insert(name, value);
-            }
-        }
-        Ok(self)
-    }
-
-    /// Origin of each value that is not a default.
-    pub(super) fn origins(&self) -> Result<BTreeMap<String, String>, Failure> {
-        let mut origins = BTreeMap::new();
+    /// Adds the file of `--config`. It may be a pipe, so it is read only here.
+    pub(super) fn read(mut self) -> Result<GivenValues, Failure> {
         if let Some(path) = &self.config {
-            let file: toml::Table = plimsoll_host::config::load_toml(path)?;
-            origins.extend(file.keys().map(|key| (key.clone(), path.display().to_string())));
+            self.given.add_file(path, load_toml::<K>(path)?);
         }
-        origins.extend(self.sources.clone());
-        Ok(origins)
+        Ok(self.given)
     }
 }
 
@@ -307,19 +282,16 @@ impl<K: Keys> Args for KeyArgs<K> {
 
 impl<K: Keys> FromArgMatches for KeyArgs<K> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let keys = K::keys();
-        let given = keys.iter().filter_map(|key| Some((key.name.to_owned(), key.value(matches)?)));
-        let source = |key: &Key| match matches.value_source(key.name)? {
-            ValueSource::CommandLine => Some((key.name.to_owned(), format!("--{}", key.flag_name()))),
-            ValueSource::EnvVariable => Some((key.name.to_owned(), key.variable())),
-            _ => None,
-        };
-        Ok(Self {
-            config: matches.get_one("config").cloned(),
-            given: given.collect(),
-            sources: keys.iter().filter_map(source).collect(),
-            keys: PhantomData,
-        })
+        let mut given = GivenValues::default();
+        for key in K::keys() {
+            let Some(value) = key.value(matches) else { continue };
+            let origin = match matches.value_source(key.name) {
+                Some(ValueSource::EnvVariable) => key.variable(),
+                _ => format!("--{}", key.flag_name()),
+            };
+            given.add(key.name, value, origin);
+        }
+        Ok(Self { config: matches.get_one("config").cloned(), given, keys: PhantomData })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -12,6 +12,7 @@ use toml::{Table, Value};
 use super::controller::ControllerFile;
 use super::keys::{KeyArgs, Keys};
 use super::secured;
+use super::settings::GivenValues;
 use super::standalone::{StandaloneFile, with_kept_keys};
 use crate::connect::{QueryArgs, Sourced};
 use crate::exit::{Code, Failure, Outcome};
@@ -75,20 +76,24 @@ pub(crate) fn run(command: ConfigCommand) -> Outcome {
         ConfigCommand::Check(subject) => (true, subject),
     };
     match *subject {
-        Subject::Controller(args) => server(check, "controller", args, |file: &ControllerFile| {
-            file.plan()?;
-            secured::check(file.tls(), file.tls_crl.as_deref(), secured::named(&file.tls_server_names)?)
-        }),
-        Subject::Spu(mut args) => {
-            args.keys = with_kept_keys(args.keys)?;
-            server(check, "spu", args, |settings: &SpuSettings| {
+        Subject::Controller(args) => {
+            server(check, "controller", &args.keys.read()?, args.show, |file: &ControllerFile| {
+                file.plan()?;
+                secured::check(file.tls(), file.tls_crl.as_deref(), secured::named(&file.tls_server_names)?)
+            })
+        }
+        Subject::Spu(args) => {
+            let given = with_kept_keys(args.keys.read()?)?;
+            server(check, "spu", &given, args.show, |settings: &SpuSettings| {
                 settings.validate()?;
                 settings.open_store(&Host::real())?;
                 let servers = secured::named(&settings.tls_server_names)?;
                 secured::check(settings.tls(), settings.tls_crl.as_deref(), servers)
             })
         }
-        Subject::Standalone(args) => server(check, "standalone", args, StandaloneFile::check),
+        Subject::Standalone(args) => {
+            server(check, "standalone", &args.keys.read()?, args.show, StandaloneFile::check)
+        }
         Subject::Client(args) => {
             let target = args.connect.target()?;
             if check {
@@ -137,17 +142,17 @@ fn identity(certificates: Sourced<Option<TlsFiles>>, login: Sourced<Option<Login
 fn server<T>(
     check: bool,
     subject: &'static str,
-    args: ServerArgs<T>,
+    given: &GivenValues,
+    output: ShowArgs,
     valid: impl FnOnce(&T) -> Result<(), Failure>,
 ) -> Outcome
 where
-    T: Keys + Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+    T: Keys + Serialize + DeserializeOwned,
 {
-    let origins = args.keys.origins()?;
-    let settings: T = args.keys.settings()?;
+    let settings: T = given.settings()?;
     if check {
         valid(&settings)?;
-        return checked(subject, args.show);
+        return checked(subject, output);
     }
     let values = Table::try_from(&settings)
         .map_err(|error| Failure::new(Code::Failed, format!("configuration: {error}")))?;
@@ -155,9 +160,9 @@ where
         key: key.name.to_owned(),
         // An absent value is valid. The reference documentation explains its meaning.
         value: values.get(key.name).cloned().unwrap_or_else(|| Value::String(String::new())),
-        origin: origins.get(key.name).cloned().unwrap_or_else(|| "default".to_owned()),
+        origin: given.origin(key.name).to_owned(),
     });
-    show(subject, rows.collect(), args.show)
+    show(subject, rows.collect(), output)
 }
 
 fn checked(subject: &'static str, output: impl Into<OutputArgs>) -> Outcome {

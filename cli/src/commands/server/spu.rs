@@ -267,7 +267,7 @@ impl From<StartError> for Failure {
 pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
     args.log.init()?;
     let mut signals = Signals::install()?;
-    let settings: SpuSettings = with_kept_keys(args.keys)?.settings()?;
+    let settings: SpuSettings = with_kept_keys(args.keys.read()?)?.settings()?;
     settings.validate()?;
     settings.doubt().into_iter().for_each(|doubt| tracing::warn!("{doubt}"));
     let host = &mut secured(

@@ -58,14 +58,14 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
     let mut signals = Signals::install()?;
     if let Some(path) = await_config {
         tokio::select! {
-            values = awaited::settings(&path, host) => keys = keys.above_file(values?),
+            values = awaited::settings(&path, host) => keys.add_file(&path, values?),
             () = signals.stop_asked() => return Ok(()),
         }
     }
     // A container's log has both streams, and its reader expects only JSON.
     let is_json = log.log_format == LogFormat::Json && output.for_people();
     let format = if is_json { Format::Json } else { output.output };
-    run_servers(&keys.settings()?, format, &mut signals, host).await.map_err(with_free_ports)
+    run_servers(&keys.read()?.settings()?, format, &mut signals, host).await.map_err(with_free_ports)
 }
 
 async fn run_servers(file: &StandaloneFile, format: Format, signals: &mut Signals, plain: &Host) -> Outcome {

@@ -83,7 +83,8 @@ struct Flags {
 
 fn parse(arguments: &[&str]) -> Result<SpuSettings, String> {
     let flags = <Flags as clap::Parser>::try_parse_from([&["spu"], arguments].concat());
-    flags.map_err(|error| error.to_string())?.keys.settings().map_err(|failure| failure.message)
+    let keys = flags.map_err(|error| error.to_string())?.keys;
+    keys.read().and_then(|given| given.settings()).map_err(|failure| failure.message)
 }
 
 #[test]

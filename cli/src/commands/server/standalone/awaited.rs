@@ -22,9 +22,7 @@ pub(super) async fn settings(path: &Path, host: &Host) -> Result<toml::Table, Fa
         let why = format!("--await-config: nobody wrote {} within {}", path.display(), Span(WAIT_MAX));
         return Err(Failure::new(Code::TimedOut, why));
     }
-    // Parse the file as settings first, so that errors name the line.
-    load_toml::<StandaloneFile>(path)?;
-    Ok(load_toml(path)?)
+    Ok(load_toml::<StandaloneFile>(path)?)
 }
 
 /// An engine creates the file first and fills it afterwards. So the file counts when it has text that stays the same.

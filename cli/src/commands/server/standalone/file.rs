@@ -342,8 +342,8 @@ mod tests {
     #[test]
     fn the_container_listens_on_all_addresses_at_the_ports_that_it_exposes() {
         let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy/container");
-        let file: StandaloneFile =
-            plimsoll_host::config::load_toml(&folder.join("standalone.toml")).expect("settings");
+        let values = plimsoll_host::config::load_toml::<StandaloneFile>(&folder.join("standalone.toml"));
+        let file: StandaloneFile = values.expect("valid").try_into().expect("settings");
         let (plan, settings) = file.parts().map_err(|failure| failure.message).expect("good settings");
         let listening: BTreeSet<String> = listens(&settings).into_iter().chain([plan.listen]).collect();
         let image = std::fs::read_to_string(folder.join("Containerfile")).expect("the file is there");

@@ -1,10 +1,11 @@
 //! Settings that stay with the data directory of the node, so that `plimsoll spu run` treats it as `standalone` did.
 
+use plimsoll_host::config::load_toml;
 use plimsoll_host::text;
 use plimsoll_spu::SpuSettings;
 use toml::Table;
 
-use super::super::keys::KeyArgs;
+use super::super::settings::GivenValues;
 use crate::exit::Failure;
 use crate::files;
 
@@ -32,10 +33,12 @@ pub(super) fn write(settings: &SpuSettings) {
 }
 
 /// Adds the settings from a data directory that `standalone` has used.
-pub(crate) fn with_kept_keys(keys: KeyArgs<SpuSettings>) -> Result<KeyArgs<SpuSettings>, Failure> {
-    let given: SpuSettings = keys.clone().settings()?;
-    match given.data_dirs.iter().map(|dir| dir.join(FILE)).find(|path| path.exists()) {
-        Some(path) => keys.with_defaults_from(&path, &KEYS),
-        None => Ok(keys),
+pub(crate) fn with_kept_keys(mut given: GivenValues) -> Result<GivenValues, Failure> {
+    let settings: SpuSettings = given.settings()?;
+    if let Some(path) = settings.data_dirs.iter().map(|dir| dir.join(FILE)).find(|path| path.exists()) {
+        let mut values = load_toml::<Table>(&path)?;
+        values.retain(|name, _| KEYS.contains(&name));
+        given.add_file(&path, values);
     }
+    Ok(given)
 }
