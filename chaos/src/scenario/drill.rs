@@ -369,7 +369,7 @@ impl<'a> Drill<'a> {
             .not_applicable(Bar::RefusedWhileWaiting.figure(), "the leaders move, so no producer waits");
         self.outcome.not_applicable(Bar::Unaffected.figure(), "other clients may use the cluster");
         if let Some(load) = &self.load {
-            let after: Vec<Duration> = load.with_log(|log| of_requests_to_full_disks(log).collect());
+            let after: Vec<Duration> = load.with_log(|log| of_requests_to_full_disks(log, &[]).collect());
             self.outcome.refusals(&after);
         }
         self.outcome.timeline = self.recorder.timeline();

@@ -73,6 +73,8 @@ pub struct Run {
     open_before: BTreeMap<u32, figures::OpenFiles>,
     /// Durations of the refusals that a probe got.
     probed: Vec<Duration>,
+    /// Each node that was started again, and when.
+    restarts: Vec<(u32, Duration)>,
     times_max: u32,
     applied_before: u64,
     outcome: Outcome,
@@ -115,6 +117,7 @@ impl Run {
             has_damaged_all_copies: false,
             open_before: BTreeMap::new(),
             probed: Vec::new(),
+            restarts: Vec::new(),
             times_max: show.times_max,
             applied_before: 0,
             outcome: Outcome { seed: show.seed, ..Outcome::new(name) },
@@ -303,6 +306,7 @@ impl Run {
     pub(super) fn start_again(&mut self, spu: u32) -> anyhow::Result<()> {
         self.say(&format!("spu {spu} starts"));
         self.lifted(self.now());
+        self.restarts.push((spu, self.now()));
         Ok(self.cluster.spu(spu).start()?)
     }
 

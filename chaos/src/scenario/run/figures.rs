@@ -50,7 +50,7 @@ impl Run {
         let mut reasons = std::collections::BTreeMap::<_, u64>::new();
         for load in &self.loads {
             load.with_log(|log| {
-                after.extend(of_requests_to_full_disks(log));
+                after.extend(of_requests_to_full_disks(log, &self.restarts));
                 for refused in &log.refused {
                     *reasons.entry(plimsoll_proto::status::reason_name(refused.reason)).or_default() += 1;
                 }
@@ -203,13 +203,17 @@ fn while_waiting(log: &Log) -> (u64, Duration) {
     (count, time)
 }
 
-/// Durations of refusals whose requests were sent after the node had begun to refuse. Earlier requests may
-/// have waited for a reclaim, for up to a second.
-pub(in crate::scenario) fn of_requests_to_full_disks(log: &Log) -> impl Iterator<Item = Duration> {
+/// Durations of refusals whose requests were sent after that process of the node had begun to refuse. Earlier requests may
+/// have waited for a reclaim, for up to a second, or for the start of the node.
+pub(in crate::scenario) fn of_requests_to_full_disks(
+    log: &Log,
+    restarts: &[(u32, Duration)],
+) -> impl Iterator<Item = Duration> {
     let mut first = std::collections::BTreeMap::new();
     let for_space = |refused: &&Refused| matches!(refused.reason, Reason::DiskFull | Reason::NotEnoughInSync);
     log.refused.iter().filter(for_space).filter_map(move |refused| {
-        let began = *first.entry(refused.spu).or_insert(refused.at);
+        let last_restart = restarts.iter().rfind(|(spu, at)| *spu == refused.spu && *at <= refused.at);
+        let began = *first.entry((refused.spu, last_restart)).or_insert(refused.at);
         (refused.at.saturating_sub(refused.after) >= began).then_some(refused.after)
     })
 }
@@ -264,6 +268,19 @@ mod tests {
         }
         let (count, time) = while_waiting(&log);
         assert_eq!((count, millis(time)), (1, 7_500));
+    }
+
+    #[test]
+    fn a_request_that_waits_for_the_start_of_a_node_is_no_slow_refusal() {
+        let mut log = log(&[1_000, 6_000, 11_200, 11_201, 16_000], &[]);
+        for (refused, after_ms) in log.refused.iter_mut().zip([1, 60, 200, 190, 70]) {
+            refused.after = Duration::from_millis(after_ms);
+        }
+        for (restarted, expected) in [(1, vec![60, 70]), (2, vec![60, 200, 190, 70])] {
+            let restarts = [(restarted, Duration::from_millis(10_900))];
+            let counted: Vec<u64> = of_requests_to_full_disks(&log, &restarts).map(millis).collect();
+            assert_eq!(counted, expected, "after a restart of spu {restarted}");
+        }
     }
 
     #[test]
