@@ -14,7 +14,7 @@ use crate::topics::Pair;
 pub(crate) struct PartitionProgress {
     /// End of the copy, once its history is checked.
     copied_to: Option<u64>,
-    /// The leader of the copy has confirmed this start.
+    /// The in-sync replicas of the copy have synced this start.
     pub(crate) our_start: u64,
     pub(crate) theirs: Ends,
     /// A time, and the offset up to which the source could be read then.

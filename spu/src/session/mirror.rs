@@ -123,3 +123,40 @@ impl v1::mirror_log_server::MirrorLog for MirrorService {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::FetchFrom;
+    use crate::runtime::testing::{PARTITION, TestCluster, batch, config, job, produce_when_led, read};
+
+    /// A mirror sends each start once, so the next leader must have it.
+    #[tokio::test(flavor = "local", start_paused = true)]
+    async fn a_new_start_is_confirmed_only_when_the_in_sync_set_has_it() {
+        let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 2)).await;
+        drop(produce_when_led(cluster.node(1), job(1, v1::Acks::Leader, batch(b"a"))).await);
+        while read(cluster.node(1), FetchFrom::Earliest, false).await.expect("it leads").high_watermark.get()
+            < 1
+        {
+            cluster.replicate_round().await;
+        }
+        cluster.image.topics.get_mut(&PARTITION.topic_id).expect("it is there").mirror =
+            Some(Default::default());
+        cluster.publish();
+        let service = MirrorService { node: cluster.node(1).handle.clone() };
+        let part = v1::CopyPart {
+            topic_id: PARTITION.topic_id.to_bytes(),
+            leader_epoch: 1,
+            log_start: 1,
+            ..Default::default()
+        };
+
+        let alone = service.copy(part.clone()).await.expect_err("node 2 does not fetch");
+        assert!(alone.message.contains("SPU 2 has not"), "{alone:?}");
+        let copied = tokio::select! {
+            copied = service.copy(part) => copied,
+            () = cluster.replicate_until(|| false) => unreachable!(),
+        };
+        assert_eq!(copied.map(|it| it.log_start), Ok(1));
+    }
+}

@@ -264,8 +264,30 @@ impl NodeHandle {
             topic.require_own("delete its records").map_err(|detail| *detail)?;
         }
         Box::pin(self.remote().copy_first(partition, to)).await;
+        self.raise_log_start(partition, to, timeout).await
+    }
+
+    /// As [`Self::delete_records`], for a caller that has checked that the topic allows it.
+    pub(crate) async fn raise_log_start(
+        &self,
+        partition: PartitionId,
+        mut to: Option<Offset>,
+        timeout: Duration,
+    ) -> Result<Offset, ErrorDetail> {
         let deadline = self.clock().now() + timeout;
-        let start = self.raise_log_start(partition, to, timeout).await?;
+        let start = loop {
+            match self.order_deletion(partition, to).await? {
+                Deletion::Done { start, .. } => {
+                    break self.remote().delete(partition, (to, start), deadline).await?;
+                }
+                Deletion::Later(fixed) => to = Some(fixed),
+            }
+            if self.clock().now() >= deadline {
+                let why = "files are still being removed; try again";
+                return Err(ErrorDetail::not_written(Reason::TimedOut, why));
+            }
+            self.clock().sleep(DELETE_AGAIN).await;
+        };
         // From here on, an error no longer means that nothing was deleted.
         let unknown = |detail| ErrorDetail { outcome: v1::Outcome::Unknown.into(), ..detail };
         loop {
@@ -275,29 +297,6 @@ impl NodeHandle {
                 Deletion::Done { awaited, .. } => return Err(refusal::deletion_unsynced(&awaited)),
                 Deletion::Later(_) => return Err(refusal::deletion_unsynced(&[self.identity().0])),
             }
-        }
-    }
-
-    /// As [`Self::delete_records`], for a caller that has checked that the topic allows it. Waits for no sync and no follower.
-    pub(crate) async fn raise_log_start(
-        &self,
-        partition: PartitionId,
-        mut to: Option<Offset>,
-        timeout: Duration,
-    ) -> Result<Offset, ErrorDetail> {
-        let deadline = self.clock().now() + timeout;
-        loop {
-            match self.order_deletion(partition, to).await? {
-                Deletion::Done { start, .. } => {
-                    return self.remote().delete(partition, (to, start), deadline).await;
-                }
-                Deletion::Later(fixed) => to = Some(fixed),
-            }
-            if self.clock().now() >= deadline {
-                let why = "files are still being removed; try again";
-                return Err(ErrorDetail::not_written(Reason::TimedOut, why));
-            }
-            self.clock().sleep(DELETE_AGAIN).await;
         }
     }
 

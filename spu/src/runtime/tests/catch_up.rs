@@ -160,7 +160,7 @@ async fn a_follower_that_skips_a_batch_recognises_its_retry_as_leader() {
     let retry = |partition, epoch| ProduceJob { partition, ..job(epoch, Acks::All, sequenced(0, b"a")) };
     for partition in [BEHIND, live()] {
         drop(produce_when_led(cluster.node(1), retry(partition, 1)).await);
-        let deleted = cluster.node(1).handle.raise_log_start(partition, None, LIMIT).await;
+        let deleted = cluster.node(1).handle.delete_records(partition, None, LIMIT).await;
         assert_eq!(deleted.map(Offset::get), Ok(1));
     }
     let (.., answers) = ask(&cluster, 1).await;

@@ -115,7 +115,8 @@ async fn a_resting_follower_learns_of_deleted_records_and_returns_to_its_in_sync
     append(&cluster, 9, b"a").await;
     stream.until(&cluster, async |_| ends_of_follower(&cluster, 9).await == (0, 1)).await;
     stream.until_quiet(&cluster).await;
-    cluster.node(1).handle.raise_log_start(partition(9), None, LIMIT).await.unwrap();
+    let early = cluster.node(1).handle.delete_records(partition(9), None, Duration::from_millis(100)).await;
+    assert_eq!(early.map_err(|detail| detail.outcome()), Err(v1::Outcome::Unknown), "the follower rests");
     assert_eq!(stream.until(&cluster, async |_| ends_of_follower(&cluster, 9).await == (1, 1)).await, [9]);
     stream.until_quiet(&cluster).await;
     let deleted = cluster.node(1).handle.delete_records(partition(9), None, Duration::ZERO).await;
