@@ -16,7 +16,7 @@ use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ControllerId, SpuId};
 use serde::{Deserialize, Serialize};
 
-use super::http::{Endpoint, MONITORING};
+use super::http::{Endpoint, MONITORING, Part};
 use super::keys::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, Key, KeyArgs, Keys, Kind, key, notify, tls};
 use super::secured::{named, secured};
 use super::signals::Signals;
@@ -562,11 +562,11 @@ pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     let host =
         &mut secured(host, file.tls(), file.tls_crl.as_deref(), named(&file.tls_server_names)?, &listens)?;
     host.network.limit_connections(file.connection_limits());
-    let endpoint = Endpoint::open(host, file.http_listen.as_deref(), file.monitoring).await?;
-    endpoint.controller(None);
+    let endpoint =
+        Endpoint::open(host, &[Part::Controller], file.http_listen.as_deref(), file.monitoring).await?;
     let listener = plan.bind(host).await?;
     let controller = start(plan, listener, host).await?;
-    endpoint.controller(Some(&controller));
+    endpoint.controller(&controller);
     let ended = tokio::select! {
         () = signals.stop_asked() => Ok(()),
         conflict = controller.raft().level_conflict() => Err(ControllerError::from(StartError::Level(conflict)).into()),

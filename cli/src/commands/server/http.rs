@@ -46,28 +46,36 @@ struct Running {
     controller: Option<(RaftHandle, Arc<ControllerMetrics>)>,
     spu: Option<NodeHandle>,
     /// Parts that the process was started for.
-    expected: Vec<&'static str>,
+    expected: &'static [Part],
     sources: Vec<Arc<dyn Source>>,
     /// True if the operator lets everyone who reaches the port see all names.
     is_monitored: bool,
 }
 
-const CONTROLLER: &str = "controller";
-const SPU: &str = "storage node";
+/// A server inside a process.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    Controller,
+    Spu,
+}
 
 impl Endpoint {
-    /// Opens the endpoint at `listen`; without an address, there is none.
+    /// Opens the endpoint at `listen`; without an address, there is none. It says "not ready" until all `expected` parts run.
     ///
     /// The default port may be taken, for example by another cluster on this machine. The endpoint then takes
     /// the next free one, because metrics are no reason to keep a server from starting.
     ///
     /// # Errors
     /// Another address can't be taken.
-    pub(super) async fn open(host: &Host, listen: Option<&str>, is_monitored: bool) -> Result<Self, Failure> {
+    pub(super) async fn open(
+        host: &Host,
+        expected: &'static [Part],
+        listen: Option<&str>,
+        is_monitored: bool,
+    ) -> Result<Self, Failure> {
         let process = Arc::new(Process::new(&host.network));
         let sources: Vec<Arc<dyn Source>> = vec![process.clone()];
-        let running =
-            Running { process, controller: None, spu: None, expected: Vec::new(), sources, is_monitored };
+        let running = Running { process, controller: None, spu: None, expected, sources, is_monitored };
         let running = Arc::new(Mutex::new(running));
         let Some(listen) = listen else { return Ok(Self { running, url: None, _serving: None }) };
         let listener = bind(host, listen, listen == HTTP_LISTEN).await?;
@@ -93,22 +101,20 @@ impl Endpoint {
         lock(&self.running).spu.clone()
     }
 
-    /// The controller of this process runs, or ends with `None`.
-    pub(super) fn controller(&self, controller: Option<&Controller>) {
-        let metrics = |controller: &Controller| (controller.raft().clone(), Arc::new(controller.metrics()));
-        self.change(CONTROLLER, |running| running.controller = controller.map(metrics));
+    /// The controller of this process runs.
+    pub(super) fn controller(&self, controller: &Controller) {
+        self.change(|running| {
+            running.controller = Some((controller.raft().clone(), Arc::new(controller.metrics())))
+        });
     }
 
     /// The storage node of this process runs, or ends with `None`.
     pub(super) fn spu(&self, node: Option<&NodeHandle>) {
-        self.change(SPU, |running| running.spu = node.cloned());
+        self.change(|running| running.spu = node.cloned());
     }
 
-    fn change(&self, part: &'static str, change: impl FnOnce(&mut Running)) {
+    fn change(&self, change: impl FnOnce(&mut Running)) {
         let mut running = lock(&self.running);
-        if !running.expected.contains(&part) {
-            running.expected.push(part);
-        }
         change(&mut running);
         let mut sources: Vec<Arc<dyn Source>> = Vec::new();
         sources.extend(running.spu.iter().map(|node| NodeMetrics::of(node) as Arc<dyn Source>));
@@ -152,15 +158,17 @@ impl Running {
 
     /// Reasons for which the process is not ready.
     fn reasons(&self) -> Vec<String> {
-        let of = |part: &'static str| {
-            let reasons = match part {
-                CONTROLLER => self.controller.as_ref().map(|(raft, _)| not_ready(&raft.view())),
-                _ => self.spu.as_ref().map(NodeHandle::not_ready),
+        let of = |part: &Part| {
+            let (name, reasons) = match part {
+                Part::Controller => {
+                    ("controller", self.controller.as_ref().map(|(raft, _)| not_ready(&raft.view())))
+                }
+                Part::Spu => ("storage node", self.spu.as_ref().map(NodeHandle::not_ready)),
             };
             let reasons = reasons.unwrap_or_else(|| vec!["it does not run yet".to_owned()]);
-            reasons.into_iter().map(move |why| format!("{part}: {why}"))
+            reasons.into_iter().map(move |why| format!("{name}: {why}"))
         };
-        self.expected.iter().copied().flat_map(of).collect()
+        self.expected.iter().flat_map(of).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use plimsoll_host::{BindError, Host};
 use plimsoll_kafka::{KafkaListeners, Serving};
 use plimsoll_spu::{Spu, SpuSettings, StartError};
 
-use super::http::{Endpoint, MONITORING};
+use super::http::{Endpoint, MONITORING, Part};
 use super::keys::object_store;
 use super::keys::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX, Key, KeyArgs, Keys, Kind, key, tls};
 use super::secured::{named, secured};
@@ -278,7 +278,8 @@ pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
         &listens(&settings),
     )?;
     host.network.limit_connections(settings.connection_limits());
-    let endpoint = Endpoint::open(host, settings.http_listen.as_deref(), settings.monitoring).await?;
+    let endpoint =
+        Endpoint::open(host, &[Part::Spu], settings.http_listen.as_deref(), settings.monitoring).await?;
     let process = Process { signals: &mut signals, endpoint: &endpoint, listen_flag: "--listen" };
     serve(settings, host, process, async |_| {}).await
 }
@@ -312,7 +313,6 @@ pub(super) async fn serve(
     let limits = limits(&host.memory.read());
     settings.doubt_about_memory(&limits).into_iter().for_each(|doubt| tracing::warn!("{doubt}"));
     let _trimming = super::heap::keep_trimming(host, settings.memory_within(&limits).0);
-    endpoint.spu(None);
     // Growing pauses: a disk that comes and goes must not keep the other disks from serving.
     let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(300), &host.random);
     let mut held_max = KILLED_WAIT_MAX;

@@ -26,7 +26,7 @@ use self::shortcuts::Shortcuts;
 pub(super) use self::topics::StartTopic;
 use self::topics::StartTopics;
 use super::controller::{HAND_OVER_MAX, start};
-use super::http::Endpoint;
+use super::http::{Endpoint, Part};
 use super::keys::KeyArgs;
 use super::secured::secured;
 use super::signals::Signals;
@@ -84,10 +84,15 @@ async fn run_servers(file: &StandaloneFile, format: Format, signals: &mut Signal
     let shortcuts = Shortcuts::of(&plan, &settings);
     let host = &shortcuts.apply(&host);
 
-    let endpoint = Endpoint::open(host, settings.http_listen.as_deref(), settings.monitoring).await?;
-    endpoint.controller(None);
+    let endpoint = Endpoint::open(
+        host,
+        &[Part::Controller, Part::Spu],
+        settings.http_listen.as_deref(),
+        settings.monitoring,
+    )
+    .await?;
     let controller = start(plan, listener, host).await?;
-    endpoint.controller(Some(&controller));
+    endpoint.controller(&controller);
     let console = match console {
         Some(console) => console.start(address.clone(), shortcuts.apply(&Host::real())).await,
         None => None,

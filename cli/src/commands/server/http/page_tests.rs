@@ -36,11 +36,12 @@ impl ServedEndpoint {
         let mut plan = file.plan().expect("good settings");
         // The test is not the program that can serve as a store.
         plan.settings.store_program = None;
-        let endpoint = Endpoint::open(host, None, false).await.expect("nothing to open");
+        let endpoint =
+            Endpoint::open(host, &[Part::Controller, Part::Spu], None, false).await.expect("nothing to open");
         let listener = plan.bind(host).await.expect("a port");
         let controller =
             start(plan, listener, host).await.map_err(|failure| failure.message).expect("a free port");
-        endpoint.controller(Some(&controller));
+        endpoint.controller(&controller);
         let settings = SpuSettings {
             id: 1,
             data_dirs: vec![spu],

@@ -15,13 +15,16 @@ async fn a_default_port_that_is_taken_is_replaced_and_a_chosen_one_is_an_error()
 }
 
 #[tokio::test]
-async fn the_reasons_name_the_part_that_is_not_ready() {
-    let endpoint = Endpoint::open(&Host::real(), None, false).await.expect("nothing to open");
+async fn from_its_first_answer_on_the_endpoint_names_each_part_that_is_not_ready() {
+    let endpoint = Endpoint::open(&Host::real(), &[Part::Controller, Part::Spu], None, false)
+        .await
+        .expect("nothing to open");
     let ask = |path| answer(&endpoint.running, path, "");
-    assert_eq!(ask("/readyz").status, 200);
-    endpoint.spu(None);
     let waits = ask("/readyz");
-    assert_eq!((waits.status, waits.text.as_str()), (503, "not ready\nstorage node: it does not run yet\n"));
+    assert_eq!(
+        (waits.status, waits.text.as_str()),
+        (503, "not ready\ncontroller: it does not run yet\nstorage node: it does not run yet\n")
+    );
     assert_eq!(ask("/livez").status, 200);
     assert_eq!(ask("/").status, 404);
     assert!(ask("/metrics").text.contains("\nprocess_cpu_seconds_total "), "{}", ask("/metrics").text);
