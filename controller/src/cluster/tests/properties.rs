@@ -202,9 +202,11 @@ fn check_move(before: &ClusterState, old: &Partition, change: &Change, after: &P
     assert_eq!(nodes.len(), after.replicas.len(), "one replica on a node");
     match &after.reassignment {
         Some(moving) => {
-            let places = after.places();
-            assert!(moving.to.iter().chain(&moving.from).all(|place| places.contains(place)));
-            assert!(places.iter().all(|place| moving.to.contains(place) || moving.from.contains(place)));
+            let mut places = old.places();
+            assert_eq!(&moving.from, old.reassignment.as_ref().map_or(&places, |running| &running.from));
+            // A move may get another end. A replica that it has added then stays until the move is over.
+            places.extend(moving.to.iter().filter(|(spu, _)| !old.is_on(*spu)));
+            assert_eq!(after.places(), places);
         }
         None if old.reassignment.is_some() => {
             let lives = |spu: &SpuId| before.spus().state(*spu).is_live();
