@@ -103,6 +103,8 @@ impl LastRoom {
         if !was_short {
             account.count_from(&stored_sizes);
         }
+        // Exactly at its mark, a volume would otherwise refuse every topic, and so never become read-only.
+        let is_full = space.is_read_only || space.room() == 0;
         let mut distance_bytes = space.room();
         for (topic, grown_bytes) in account.growths() {
             let marks = space.marks_of(grown_bytes);
@@ -112,7 +114,7 @@ impl LastRoom {
                 continue;
             }
             // Such a topic goes on together with its volume, so it needs no refusal of its own.
-            let waits_for_volume = space.is_read_only && marks.enter <= space.read_only.exit;
+            let waits_for_volume = is_full && marks.enter <= space.read_only.exit;
             if waits_for_volume || account.logs_of(topic).all(|log| exceptions.is_at_limit(log)) {
                 continue;
             }

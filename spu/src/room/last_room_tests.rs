@@ -147,11 +147,13 @@ fn a_refusal_ends_with_the_missing_bytes_and_not_with_fewer() {
 
 #[test]
 fn a_full_volume_names_no_topic_that_will_go_on_with_it() {
-    let mut disk = Disk::with_room(20 * GIB);
-    disk.resize(0, 10 * GIB + 3 * MARGIN);
-    disk.resize(1, 10 * GIB + 3 * MARGIN + 1);
-    disk.set_free(0);
-    assert_eq!([disk.refuses(0), disk.refuses(1)], [false, true]);
+    for free_bytes in [0, READ_ONLY.enter] {
+        let mut disk = Disk::with_room(20 * GIB);
+        disk.resize(0, 10 * GIB + 3 * MARGIN);
+        disk.resize(1, 10 * GIB + 3 * MARGIN + 1);
+        disk.set_free(free_bytes);
+        assert_eq!([disk.refuses(0), disk.refuses(1)], [false, true], "{free_bytes}");
+    }
 }
 
 #[test]
@@ -249,7 +251,7 @@ impl Paper {
             let growth = i128::from(*size - *smallest);
             let was_refused = self.refused.remove(topic);
             let counted_room = if was_refused { room - i128::from(MARGIN) } else { room };
-            let is_refused = growth > 3 * counted_room && (room >= 0 || growth > 3 * i128::from(MARGIN));
+            let is_refused = growth > 3 * counted_room && (room > 0 || growth > 3 * i128::from(MARGIN));
             assert_eq!(
                 disk.refuses(*topic),
                 is_refused,
