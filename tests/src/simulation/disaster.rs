@@ -16,6 +16,7 @@ use plimsoll_client::{
 };
 use plimsoll_history::{Said, Trouble, Victim, Witness};
 use plimsoll_host::Random;
+use plimsoll_proto::backup::uploaded_log;
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::v1::{ObjectStoreInfo, ReplaceRequest};
 
@@ -264,6 +265,14 @@ impl Disaster<'_> {
         self.survivors.borrow_mut().jobs.retain(|_, at_ms| *at_ms + CLOCK_ERROR_MS < backup.complete_ms);
     }
 
+    /// The start of the jobs in the store, if the record before it never came there. A stored commit may lie before such a start.
+    fn start_behind_a_gap(&self, client: &Client) -> Option<u64> {
+        let (jobs, image) = (partition(client, JOBS).ok()?, client.metadata());
+        let log = uploaded_log(&image, &jobs)?;
+        let start = if self.deletion == Some(Deletion::PurgeRemote) { log.listed_start() } else { log.start };
+        (!self.store.bucket().has_had(jobs, start.checked_sub(1)?)).then_some(start)
+    }
+
     /// Runs the command for a lost bucket, and takes the records that it names from the survivors. Returns their topics.
     async fn start_store_afresh(&self, client: &Client) -> Result<BTreeSet<String>, Problem> {
         let (host, admin) = (&self.observer.host, client.admin());
@@ -358,6 +367,12 @@ impl Disaster<'_> {
             expect_refusal(node.recover(request.clone()).await, "still runs")?;
         }
         self.lose_new_jobs(&original.client);
+        if let Some(start) = self.start_behind_a_gap(&original.client) {
+            self.observer.line(format!(
+                "the jobs before {start} were deleted before their upload, so the take-over is forced"
+            ));
+            request.deletes_expired = true;
+        }
         drop(original);
         self.client.replace(new.client.clone());
         self.observer.line("a disaster takes the whole cluster");

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_host::{Clock, Host, Random};
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::locks::IgnorePoison as _;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_tier::{Objects, Store, StoreError};
@@ -35,6 +36,8 @@ enum Mood {
 #[derive(Default)]
 pub(super) struct Bucket {
     objects: BTreeMap<String, Bytes>,
+    /// The names of all objects since the bucket was last lost, also of deleted ones.
+    written: BTreeSet<String>,
     /// Writes that are on their way, by the time of their effect. They arrive even if their sender is killed.
     arriving: Vec<(Duration, String, Bytes)>,
     /// Number of requests that got an error.
@@ -52,6 +55,17 @@ impl Bucket {
 
     pub(super) fn lose_all(&mut self) {
         self.objects.clear();
+        self.written.clear();
+    }
+
+    /// True if this record has been uploaded since the bucket was last lost.
+    pub(super) fn has_had(&self, partition: PartitionId, offset: u64) -> bool {
+        let folder = format!("/{}/{}/", partition.topic_id, partition.index);
+        let offsets = |name: &String| {
+            let mut numbers = name.strip_suffix(".records")?.split_once(&folder)?.1.split('-').skip(2);
+            Some(numbers.next()?.parse::<u64>().ok()?..numbers.next()?.parse().ok()?)
+        };
+        self.written.iter().filter_map(offsets).any(|offsets| offsets.contains(&offset))
     }
 
     /// True if an object with this part in its name contains the text.
@@ -83,6 +97,7 @@ impl ObjectStore {
         let mut guard = self.bucket.lock().ignore_poison();
         let bucket = &mut *guard;
         for (_, name, bytes) in bucket.arriving.extract_if(.., |(at, ..)| *at <= now()) {
+            bucket.written.insert(name.clone());
             if bucket.objects.insert(name.clone(), bytes.clone()).is_some_and(|former| former != bytes) {
                 bucket.overwritten.push(name);
             }
