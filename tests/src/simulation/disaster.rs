@@ -267,7 +267,8 @@ impl Disaster<'_> {
 
     /// The start of the jobs in the store, if the record before it never came there. A stored commit may lie before such a start.
     fn start_behind_a_gap(&self, client: &Client) -> Option<u64> {
-        let (jobs, image) = (partition(client, JOBS).ok()?, client.metadata());
+        let jobs = partition(client, JOBS).ok()?;
+        let image = client.metadata();
         let log = uploaded_log(&image, &jobs)?;
         let start = if self.deletion == Some(Deletion::PurgeRemote) { log.listed_start() } else { log.start };
         (!self.store.bucket().has_had(jobs, start.checked_sub(1)?)).then_some(start)
