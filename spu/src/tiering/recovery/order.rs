@@ -203,7 +203,7 @@ impl Order {
         }
         if let Some(skipped) = Box::pin(unread::skipped(&self.steps, folder, catalog, disks)).await? {
             losses.push(format!(
-                "the store has deleted records that its groups have not committed: {skipped}; --force accepts the loss"
+                "the store lacks records that its groups have not committed: {skipped}; --force accepts the loss"
             ));
         }
         if losses.is_empty() { Ok(names) } else { Err(invalid(losses.join("; "))) }

@@ -1,4 +1,4 @@
-//! Counts the records that recovered groups would skip, because the store has deleted them before it had their commits.
+//! Counts the records that recovered groups would skip, because the store has neither these records nor their commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
