@@ -13,7 +13,7 @@
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 
-use crate::segment::Expect;
+use crate::segment::{ActiveSegment, Expect};
 
 /// A range of offsets that can't be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +22,8 @@ pub(crate) struct Hole {
     pub(crate) from: Offset,
     /// Offset behind the last missing one.
     pub(crate) to: Offset,
-    /// Position in the same file at which the batch at `to` begins. `None` if the hole reaches to the end of
-    /// its segment.
+    /// Position in the same file at which the batch at `to` begins, or began before a truncation. `None` if the
+    /// hole reaches to the end of its segment.
     pub(crate) resume: Option<u64>,
     /// No copy has these records. Readers continue behind them.
     pub(crate) lost: bool,
@@ -85,6 +85,14 @@ impl Holes {
     pub(crate) fn shorten(&mut self, from: Offset, end: Expect) {
         if let Some(hole) = self.0.iter_mut().find(|hole| hole.from == from) {
             (hole.to, hole.resume) = (end.offset, Some(end.position));
+        }
+    }
+
+    /// Notes that `segment` is about to count new batches. A hole at its end then stops where they begin.
+    pub(crate) fn stop_at_end_of(&mut self, segment: &ActiveSegment) {
+        let is_at_end = |hole: &&mut Hole| hole.from >= segment.base_offset && hole.to == segment.end_offset;
+        if let Some(hole) = self.0.iter_mut().find(is_at_end) {
+            hole.resume = Some(segment.size);
         }
     }
 

@@ -195,6 +195,7 @@ fn grow(
     };
     let written = extend(env, segments.dir.path(), &mut growing, bytes, segment_bytes);
     if written.is_ok() {
+        segments.holes.stop_at_end_of(&growing);
         for header in headers {
             growing.advance(header, segment_bytes, appended_ms);
         }

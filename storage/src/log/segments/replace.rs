@@ -55,7 +55,7 @@ pub(in crate::log) fn isolate(
 ) -> Result<Option<PendingSwap>, DiskError> {
     let place = Reader::new(segments, log_start).place_of(env, hole.from)?;
     let old =
-        segments.segment_at(hole.from).filter(|(_, old)| hole.resume.is_some() == (hole.to < old.end_offset));
+        segments.segment_at(hole.from).filter(|(_, old)| hole.resume.is_some() || hole.to >= old.end_offset);
     let Some((place, (_, old))) = place.zip(old) else { return Ok(None) };
     let (disk, dir, base) = (env.disk, segments.dir().to_owned(), old.base_offset);
     let file = disk.open(&segments.path(base), OpenMode::Read)?;

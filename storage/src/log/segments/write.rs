@@ -40,7 +40,7 @@ impl Segments {
             let error = self.hold_room_again(env.disk).err().unwrap_or(failure.error);
             return Err(failed(error, failure.uncut));
         }
-        headers.iter().for_each(|header| self.active.advance(header, segment_bytes, env.wall_ms));
+        self.advance(headers, segment_bytes, env.wall_ms);
         Ok(())
     }
 
@@ -62,8 +62,14 @@ impl Segments {
                 uncut: failure.uncut,
             });
         }
-        headers.iter().for_each(|header| self.active.advance(header, segment_bytes, wall_ms));
+        self.advance(headers, segment_bytes, wall_ms);
         Ok(())
+    }
+
+    /// Counts batches that were written at the end of the active segment.
+    fn advance(&mut self, headers: &[BatchHeader], segment_bytes: u64, wall_ms: u64) {
+        self.holes.stop_at_end_of(&self.active);
+        headers.iter().for_each(|header| self.active.advance(header, segment_bytes, wall_ms));
     }
 
     /// Seals the active segment and starts a new one. Returns false if the active segment had no file, so that nothing was

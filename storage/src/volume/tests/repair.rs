@@ -1,6 +1,7 @@
 //! Damage on one copy, filled from another copy. Nothing is lost or invented, and both copies are equal in
 //! the end.
 
+mod file_end;
 mod old_bytes;
 mod traces;
 
@@ -356,7 +357,7 @@ fn damage_amid_other_work() {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &bytes));
-    let steps = proptest::collection::vec((0u8..7, any::<u16>()), 1..25);
+    let steps = proptest::collection::vec((0u8..8, any::<u16>()), 1..25);
     let outcome = runner.run(&steps, |steps| {
         damaged_life(&steps);
         Ok(())
@@ -394,6 +395,14 @@ fn damage_some_file(disk: &MemoryDisk, n: u16) {
     let at = file.len().unwrap() * u64::from(n) / 65_536;
     let bytes = usize::from(n % 5000).min(usize::try_from(file.len().unwrap() - at).unwrap());
     file.write_at(&vec![0xa5; bytes], at).unwrap();
+}
+
+fn damage_last_byte(disk: &MemoryDisk) {
+    let Some(path) = files(disk, ".log").pop() else { return };
+    let file = disk.open(&path, OpenMode::Write).unwrap();
+    if let Some(last) = file.len().unwrap().checked_sub(1) {
+        file.write_at(&[0xa5], last).unwrap();
+    }
 }
 
 fn damaged_life(steps: &[(u8, u16)]) {
@@ -438,6 +447,11 @@ fn damaged_life(steps: &[(u8, u16)]) {
                     let batches = fetch(&mut whole, range.from, usize::from(n));
                     volume.repair(&partition(0), &batches, NOW).unwrap();
                 }
+            }
+            6 if span > 0 => {
+                // The newest batch rots while the log is open, and a reader meets it.
+                damage_last_byte(&disk);
+                drop(volume.read(&partition(0), offset(log.log_end.get() - 1), log.log_end, 1));
             }
             _ => {
                 volume.tick(NOW, WALL_MS, &ReplicaGuards::new());

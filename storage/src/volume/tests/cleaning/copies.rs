@@ -143,6 +143,20 @@ fn cleaning_goes_on_around_damage_but_drops_no_tombstone_behind_it() {
     assert!(!log.has_key(100) && log.view().only_live_keys);
 }
 
+#[test]
+fn a_cleaned_copy_repairs_damage_that_a_truncation_has_left_at_the_end() {
+    let (mut other, mut log, _) = pair();
+    other.clean(Offset::ZERO);
+    log.volume.sync(&LOG).unwrap();
+    spoil(&log.memory, &log_files(&log.memory)[0], 50);
+    log.find_damage();
+    let end = log.volume.damaged(&LOG).next().unwrap().to;
+    log.volume.truncate_tail(&LOG, end).unwrap();
+    assert_eq!(log.end(), end);
+    log.repair(&mut other, 5000).unwrap();
+    assert_eq!(log.volume.damaged(&LOG).next(), None);
+}
+
 mod long_proof {
     use super::*;
 
