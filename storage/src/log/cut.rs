@@ -36,16 +36,22 @@ impl PartitionLog {
             self.move_start(to);
             self.record_start(env)?;
         }
-        let (mut freed, bases) = self.segments.drop_below(env, self.start())?;
-        // This is queued even if no file is removed, so that the log start becomes durable soon.
-        if moves || !bases.is_empty() {
-            env.removals.push(self.removal(What::Segments(bases), freed));
-        }
+        let mut freed = self.remove_trimmed(env, moves)?;
         let active = self.segments.active();
         if self.log_start == self.log_end() && active.size > 0 {
             freed +=
                 active.disk_bytes().saturating_sub(self.segments.cut_of(active.base_offset).freed_bytes());
             self.begin_again(env)?;
+        }
+        Ok(freed)
+    }
+
+    /// Removes the sealed segments below the log start. Returns the number of bytes freed.
+    pub(super) fn remove_trimmed(&mut self, env: &mut Env<'_>, start_moved: bool) -> Result<u64, DiskError> {
+        let (freed, bases) = self.segments.drop_below(env, self.start())?;
+        // This is queued even if no file is removed, so that the log start becomes durable soon.
+        if start_moved || !bases.is_empty() {
+            env.removals.push(self.removal(What::Segments(bases), freed));
         }
         Ok(freed)
     }

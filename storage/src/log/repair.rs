@@ -79,14 +79,14 @@ impl PartitionLog {
         }
         self.make_dirty(env, hole.from, headers).map_err(|error| failed(error, 0))?;
         if hole.from < from && from == log_start && self.segments.is_hole_in_file(from) {
-            if self.segments.sealed().back().is_none_or(|last| last.end_offset <= log_start) {
-                self.roll(env).map_err(|error| failed(error, 0))?;
-            }
-            refill::leave_file(&mut self.segments, log_start, hole);
-            hole.from = from;
+            // Only the lengths of the trimmed batches would tell where these belong in the file.
+            let isolated = self.isolate(env, old_bytes, hole, from).map_err(|error| failed(error, 0))?;
+            hole = isolated.ok_or_else(|| misplaced(first))?;
+            self.remove_trimmed(env, false).map_err(|error| failed(error, 0))?;
         }
+        let is_cleaned = self.cleaning.stored().is_some();
         self.expect_repair(env, headers).map_err(|error| failed(error, 0))?;
-        if (from, next) != (hole.from, hole.to) {
+        if is_cleaned && (from, next) != (hole.from, hole.to) {
             // A part would fit into the old place even with other lengths, and the index would no longer match.
             match self.isolate(env, old_bytes, hole, from) {
                 Err(DiskError::OutOfSpace { .. }) => {}
@@ -99,6 +99,10 @@ impl PartitionLog {
             refill.write(&mut log.segments, env, old_bytes).map_err(|error| failed(error, needed_bytes))
         };
         if !write(self, env, old_bytes, hole)? {
+            // The batches of a cleaned log have another length in each copy.
+            if !is_cleaned {
+                return Err(misplaced(first));
+            }
             let isolated = self.isolate(env, old_bytes, hole, from).map_err(|error| failed(error, 0))?;
             if !isolated.map_or(Ok(false), |hole| write(self, env, old_bytes, hole))? {
                 return Err(misplaced(first));
@@ -127,8 +131,7 @@ impl PartitionLog {
         self.write_checkpoint(env)
     }
 
-    /// The batches of a cleaned log have another length in each copy, and may not fit into the old place. Takes the hole out of its
-    /// file, and returns the hole that then begins at `from`.
+    /// Takes the hole out of its file, and returns the hole that then has `from`.
     fn isolate(
         &mut self,
         env: &mut Env<'_>,
@@ -136,7 +139,7 @@ impl PartitionLog {
         hole: Hole,
         from: Offset,
     ) -> Result<Option<Hole>, DiskError> {
-        if self.cleaning.stored().is_none() || !self.segments.is_hole_in_file(from) {
+        if !self.segments.is_hole_in_file(from) {
             return Ok(None);
         }
         if from >= self.segments.active().base_offset {
@@ -145,8 +148,11 @@ impl PartitionLog {
         let Some(swap) = isolate(&mut self.segments, env, old_bytes, self.log_start, hole)? else {
             return Ok(None);
         };
-        self.cleaning.begin_swap(swap);
-        self.cleaning.swap().finish(env.disk)?;
+        if self.cleaning.stored().is_some() {
+            // The cleaner completes it after an error. In another log, the overlapping files have the same batches.
+            self.cleaning.begin_swap(swap.clone());
+        }
+        swap.finish(env.disk)?;
         if hole.from < from {
             self.set_lost(hole.from, from, hole.lost);
         }

@@ -51,6 +51,10 @@ pub(crate) fn open_log(
         remove_partition_files(env.disk, &dir)?;
         return Ok(None);
     }
+    if let Some(at) = entries.iter().position(|entry| entry.name == REST_NAME) {
+        env.disk.remove_file(&format!("{dir}/{REST_NAME}"))?;
+        entries.remove(at);
+    }
     if let Some(known) = known.as_ref().filter(|known| known.cleaning.is_some()) {
         entries = complete_swaps(env, &dir, &entries, known.cut)?;
     }
@@ -81,9 +85,6 @@ fn complete_swaps(
     entries: &[DirEntry],
     cut: Option<Cut>,
 ) -> Result<Vec<DirEntry>, DiskError> {
-    if entries.iter().any(|entry| entry.name == REST_NAME) {
-        env.disk.remove_file(&format!("{dir}/{REST_NAME}"))?;
-    }
     Overlaps::find(env.disk, dir, &log_bases(entries), cut)?.remove(env.disk, dir)?;
     env.disk.list(dir)
 }
@@ -335,7 +336,8 @@ impl Opening {
             } else {
                 end
             };
-            holes.into_iter().for_each(|hole| self.holes.put(hole));
+            // A file that overlaps the next one may have holes behind its end.
+            holes.into_iter().filter(|hole| hole.from < end.offset).for_each(|hole| self.holes.put(hole));
             if end.offset < next && !trusted && self.page_cache_lost {
                 return Ok(Some(end));
             }

@@ -65,18 +65,6 @@ pub(in crate::log) fn skip(
     Ok(())
 }
 
-/// Gives the records behind the log start a file of their own.
-///
-/// The log start has moved into the bad bytes of a file. The batches before it are trimmed and no longer
-/// worth fetching, but only their lengths would tell where the records behind them belong in the old
-/// file.
-pub(in crate::log) fn leave_file(segments: &mut Segments, log_start: Offset, hole: Hole) {
-    if let Some((at, segment)) = segments.segment_at(log_start) {
-        segments.sealed.insert(at, SealedSegment::missing(log_start, hole.to, segment.last_append_ms));
-        segments.holes.fill(hole.from, log_start);
-    }
-}
-
 /// Batches that belong into a hole.
 pub(in crate::log) struct Refill<'a> {
     pub(in crate::log) copied: &'a Copied,

@@ -1,4 +1,4 @@
-//! Exchanges sealed segments in the middle of a log. Only cleaned logs do that.
+//! Exchanges sealed segments in the middle of a log. Cleaning does that, and so do some repairs.
 
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::numbers::saturate;

@@ -4,6 +4,7 @@
 mod file_end;
 mod old_bytes;
 mod traces;
+mod trimmed;
 
 use std::time::Duration;
 
@@ -52,6 +53,19 @@ fn damaged(volume: &Driver) -> Vec<DamagedRange> {
 
 fn first_damaged(volume: &Driver) -> Option<DamagedRange> {
     damaged(volume).first().copied()
+}
+
+/// Reading finds damage that opening did not notice.
+fn find_damage(volume: &mut Driver) {
+    let log = volume.log(&partition(0)).unwrap();
+    let mut from = log.log_start;
+    while from < log.log_end {
+        from = match volume.read(&partition(0), from, log.log_end, 64 * 1024) {
+            Ok(batches) => iter_batches(&batches).last().unwrap().unwrap().0.end_offset(),
+            Err(ReadError::Damaged { to, .. }) => to,
+            Err(other) => panic!("{other}"),
+        };
+    }
 }
 
 /// The answer of another copy for the first offset that this copy lacks.
@@ -459,18 +473,14 @@ fn damaged_life(steps: &[(u8, u16)]) {
             }
         }
     }
-    // Reading finds damage that opening did not notice.
-    let log = volume.log(&partition(0)).unwrap();
-    let mut from = log.log_start;
-    while from < log.log_end {
-        from = match volume.read(&partition(0), from, log.log_end, 64 * 1024) {
-            Ok(batches) => iter_batches(&batches).last().unwrap().unwrap().0.end_offset(),
-            Err(ReadError::Damaged { to, .. }) => to,
-            Err(other) => panic!("{other}"),
-        };
-    }
+    find_damage(&mut volume);
     repair(&mut volume, &mut whole, 64 * 1024);
     assert_eq!(all_bytes(&mut volume), all_bytes(&mut whole));
+    drop(volume);
+    let (mut volume, _) = open(shared(&disk), NOW);
+    let ends = |copy: &Driver| copy.log(&partition(0)).map(|log| (log.log_start, log.log_end));
+    assert_eq!(ends(&volume), ends(&whole), "after another start");
+    assert_eq!(all_bytes(&mut volume), all_bytes(&mut whole), "after another start");
 }
 
 #[test]
