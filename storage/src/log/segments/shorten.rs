@@ -153,6 +153,9 @@ impl Segments {
     fn drop_active(&mut self, env: &mut Env<'_>, start: Start) -> Result<(), DiskError> {
         let Some(before) = self.sealed.back().copied() else { return Ok(()) };
         if before.missing {
+            // A file without a good batch may still have this name. A start would end the segment before it there.
+            SealedSegment::remove_but(env.disk, self.dir.path(), before.base_offset, true)?;
+            self.dir.names_changed();
             let to = before.base_offset.max(start.offset);
             self.rebase_active(env, to, start)?;
             self.sealed.pop_back();

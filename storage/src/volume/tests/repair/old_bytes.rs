@@ -179,3 +179,25 @@ fn a_cut_at_a_bad_header_removes_it() {
         assert_eq!((damaged(&volume), fetch(&mut volume, offset(RECORDS - 3), 1 << 20)), (vec![], rest));
     }
 }
+
+/// A start takes each file for a segment, and would end the one before it at its name.
+#[test]
+fn a_truncation_removes_a_file_that_has_no_good_batch() {
+    let (disk, _) = copy();
+    let mut logs = files(&disk, ".log");
+    let last = disk.open(&logs.pop().unwrap(), OpenMode::Write).unwrap();
+    last.write_at(&vec![0xa5; last.len().unwrap().try_into().unwrap()], 0).unwrap();
+    disk.remove_file(&logs.pop().unwrap()).unwrap();
+    let (mut volume, _) = open(shared(&disk), NOW);
+    let missing_from = first_damaged(&volume).unwrap().from;
+    volume.truncate_tail(&partition(0), missing_from).unwrap();
+    // Smaller records take the offsets of both files, and fit into one.
+    for _ in missing_from.get()..RECORDS {
+        volume.append_as_leader(&partition(0), batch(&[b"new"], None), LeaderEpoch(2), NOW, WALL_MS).unwrap();
+    }
+    let written = all_bytes(&mut volume);
+    volume.close(WALL_MS).unwrap();
+    let (mut volume, report) = open(shared(&disk), NOW);
+    assert_eq!(report.damaged, []);
+    assert_eq!(all_bytes(&mut volume), written);
+}
