@@ -371,7 +371,7 @@ fn damage_amid_other_work() {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &bytes));
-    let steps = proptest::collection::vec((0u8..8, any::<u16>()), 1..25);
+    let steps = proptest::collection::vec((0u8..9, any::<u16>()), 1..25);
     let outcome = runner.run(&steps, |steps| {
         damaged_life(&steps);
         Ok(())
@@ -419,6 +419,19 @@ fn damage_last_byte(disk: &MemoryDisk) {
     }
 }
 
+/// On its way to the hole, a repair may find bad bytes below the log start, and the hole grows over them. Then
+/// the second attempt succeeds.
+fn repair_a_piece(volume: &mut Driver, whole: &mut Driver, bytes: usize) {
+    let mut attempt = || {
+        let Some(range) = first_damaged(volume) else { return Ok(()) };
+        volume.repair(&partition(0), fetch(whole, range.from, bytes), NOW).map(drop)
+    };
+    match attempt() {
+        Err(AppendError::NotContiguous { .. }) => attempt().unwrap(),
+        first => first.unwrap(),
+    }
+}
+
 fn damaged_life(steps: &[(u8, u16)]) {
     let ((disk, _), (other, _)) = (copy(), copy());
     let (mut volume, _) = open(shared(&disk), NOW);
@@ -456,16 +469,16 @@ fn damaged_life(steps: &[(u8, u16)]) {
                 let batches = fetch(&mut whole, end, 1);
                 volume.append_as_follower(&partition(0), batches, NOW, WALL_MS).unwrap();
             }
-            5 => {
-                if let Some(range) = first_damaged(&volume) {
-                    let batches = fetch(&mut whole, range.from, usize::from(n));
-                    volume.repair(&partition(0), &batches, NOW).unwrap();
-                }
-            }
+            5 => repair_a_piece(&mut volume, &mut whole, usize::from(n)),
             6 if span > 0 => {
                 // The newest batch rots while the log is open, and a reader meets it.
                 damage_last_byte(&disk);
                 drop(volume.read(&partition(0), offset(log.log_end.get() - 1), log.log_end, 1));
+            }
+            7 if !n.is_multiple_of(3) => {
+                // Any bytes rot while the log is open. No file goes.
+                damage_some_file(&disk, n);
+                find_damage(&mut volume);
             }
             _ => {
                 volume.tick(NOW, WALL_MS, &ReplicaGuards::new());
@@ -474,7 +487,9 @@ fn damaged_life(steps: &[(u8, u16)]) {
         }
     }
     find_damage(&mut volume);
-    repair(&mut volume, &mut whole, 64 * 1024);
+    for _ in 0..RECORDS {
+        repair_a_piece(&mut volume, &mut whole, 64 * 1024);
+    }
     assert_eq!(all_bytes(&mut volume), all_bytes(&mut whole));
     drop(volume);
     let (mut volume, _) = open(shared(&disk), NOW);
