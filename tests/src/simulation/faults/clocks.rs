@@ -39,14 +39,13 @@ pub(super) fn add(random: &Random, faults: &mut Vec<(Duration, Fault)>) {
         faults.push((random.jitter(LAST), Fault::SetClock(node, seconds)));
     }
     faults.sort_by_key(|(at, _)| *at);
-    // If two clocks are wrong so early, the cluster may never get a time. A node that is an hour behind then rightly refuses the
-    // records of punctual producers.
+    // Until the vote, a node that is an hour behind refuses the records of punctual producers, as a Kafka broker always does.
+    // If two clocks are wrong before the vote, it may never succeed.
     let early = faults.iter().filter(|(at, fault)| *at < FORMED_BY && matches!(fault, Fault::SetClock(..)));
-    if early.count() > 1 {
-        for (_, fault) in faults {
-            if let Fault::SetClock(Node::Spu(_), seconds) = fault {
-                *seconds = BEHIND_S_MAX.max(*seconds);
-            }
+    let voted_by = if early.count() > 1 { Duration::MAX } else { FORMED_BY };
+    for (_, fault) in faults.iter_mut().filter(|(at, _)| *at < voted_by) {
+        if let Fault::SetClock(Node::Spu(_), seconds) = fault {
+            *seconds = BEHIND_S_MAX.max(*seconds);
         }
     }
 }
