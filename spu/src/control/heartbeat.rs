@@ -61,7 +61,7 @@ impl Heartbeats {
         let pause_max = self.settings.heartbeat.interval;
         let mut backoff = Backoff::new(pause_max / 10, pause_max, &host.random);
         let mut next: usize = 0;
-        loop {
+        while !self.is_stopping() {
             let Some(incarnation) = self.incarnation().await else { return };
             let addresses = self.controllers.in_order();
             let Some(address) = addresses.get(next % addresses.len().max(1)).cloned() else { return };
@@ -90,6 +90,11 @@ impl Heartbeats {
             }
             host.clock.sleep(backoff.next_pause()).await;
         }
+    }
+
+    /// True once the link was stopped or dropped.
+    fn is_stopping(&self) -> bool {
+        *self.stopping.borrow() || self.stopping.has_changed().is_err()
     }
 
     /// Waits for the node's incarnation. Returns `None` if the node stops first.

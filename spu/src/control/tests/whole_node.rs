@@ -1,24 +1,29 @@
 //! A whole node on a disk in memory, between a fake controller and real clients over loopback sockets.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use plimsoll_host::config::Span;
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::batch::{self, BatchBuilder, Compression, Limits, NewRecord};
+use plimsoll_proto::ids::{Incarnation, SpuId};
 use plimsoll_proto::v1::spu_client::SpuClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Outcome, Reason, fetch_response, produce_response};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use plimsoll_storage::fs::{Disk as _, OpenMode, SharedDisk};
 use plimsoll_storage::volume::{is_migrated, read_identity};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::fake_controller::{Asked, Does, FakeController};
+use crate::control::heartbeat::{HeartbeatTimings, Heartbeats};
+use crate::control::{ControlSettings, Controllers};
 use crate::runtime::testing::{CLUSTER, PARTITION};
 use crate::{Spu, SpuSettings, StartError};
 
@@ -340,6 +345,39 @@ async fn a_stale_incarnation_registers_anew() {
     setup.until("the second leader epoch", async || epoch() == Some(2)).await;
     let mut producer = setup.producer(&spu).await;
     producer.produce_at_last(b"one").await;
+    setup.in_time(spu.stop()).await;
+}
+
+/// Without a controller, the thread begins one session after another. It keeps the disks locked while it runs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registered_node_begins_no_heartbeats_once_it_is_stopped_or_dropped() {
+    let setup = Setup::new().await;
+    let spu = setup.start().await;
+    let (_registration, registered) = watch::channel(Some(Incarnation(1)));
+    let (_link, stopped) = watch::channel(true);
+    let (_, dropped) = watch::channel(false);
+    // A `select!` picks at random among the branches that are ready.
+    for stopping in [stopped, dropped].iter().cycle().take(40) {
+        let heartbeats = Heartbeats {
+            controllers: Controllers::new(setup.host.clone(), vec![setup.controller_address.clone()]),
+            node: spu.node().clone(),
+            settings: ControlSettings {
+                cluster_id: CLUSTER,
+                spu_id: SpuId(1),
+                advertise: spu.address().to_string(),
+                moved_from: String::new(),
+                rack: String::new(),
+                kafka_address: String::new(),
+                kafka_listeners: BTreeMap::new(),
+                join_token: None,
+                heartbeat: HeartbeatTimings { interval: LIMIT, answer_wait_max: LIMIT },
+            },
+            registered: registered.clone(),
+            stale: mpsc::channel(1).0,
+            stopping: stopping.clone(),
+        };
+        assert_eq!(Box::pin(heartbeats.run()).now_or_never(), Some(()));
+    }
     setup.in_time(spu.stop()).await;
 }
 
