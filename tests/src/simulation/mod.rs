@@ -65,6 +65,7 @@ mod one_machine;
 mod operators;
 mod panics;
 pub mod pins;
+mod placed;
 mod producers;
 mod queues;
 mod reader;

@@ -16,6 +16,7 @@ use super::faults::{Fault, Node};
 use super::features::Feature;
 use super::growth;
 use super::observer::{Observer, Problem};
+use super::placed::create_on;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x7265_6c6f_6361_7465;
@@ -66,21 +67,10 @@ pub(super) async fn create(
     topic: &str,
     replicas: u32,
 ) -> Result<(), Problem> {
-    let config =
-        TopicConfig { partitions: 1, replicas, flush: FlushPolicy::Ack.into(), ..Default::default() };
-    observer.client.admin().create_topic(topic, config).await?;
-    let mut nodes: Vec<SpuId> = [NODE].into_iter().chain((1..replicas).map(SpuId)).collect();
+    let config = TopicConfig { flush: FlushPolicy::Ack.into(), ..Default::default() };
+    let mut nodes: Vec<u8> = [NEW_SPU].into_iter().chain(1..u8::try_from(replicas)?).collect();
     nodes.rotate_left(usize::from(random.below(2) == 0 && replicas > 1));
-    retry(observer, &format!("place {topic}"), async || {
-        let (_, info) = observer.partition_of(topic, 0)?;
-        if info.reassignment.is_none()
-            && observer.client.admin().reassign(topic, 0, nodes.clone(), false).await?.is_none()
-        {
-            return Ok(());
-        }
-        Err(format!("it is on {:?}", info.replicas).into())
-    })
-    .await
+    create_on(observer, topic, config, &nodes).await
 }
 
 async fn write(

@@ -11,7 +11,7 @@ use plimsoll_storage::fs::memory::MemoryDisk;
 use super::NOTICED;
 use crate::simulation::faults::{Fault, Node};
 use crate::simulation::observer::{Observer, Problem};
-use crate::simulation::witness::trials::place;
+use crate::simulation::placed::move_to;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x6c61_7374_726f_6f6d;
@@ -112,7 +112,7 @@ impl Trial<'_> {
         }
         let client = &self.observer.client;
         client.admin().create_topic(&name, config).await?;
-        place(self.observer, &name, &self.nodes, async || Ok(())).await?;
+        move_to(self.observer, &name, &self.nodes, async || Ok(())).await?;
         // A move keeps a leader that stays among the replicas.
         client.admin().elect_leader(&name, 0, Some(SpuId(self.nodes[0].into())), false, false).await?;
         let producer = client.producer(&name).deadline(PATIENCE).build().await?;

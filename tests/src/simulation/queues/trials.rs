@@ -14,7 +14,8 @@ use crate::simulation::copies::{self, NEW_SPU, retry};
 use crate::simulation::faults::Node;
 use crate::simulation::features::Feature;
 use crate::simulation::observer::{Observer, Problem};
-use crate::simulation::witness::{self, trials::place};
+use crate::simulation::placed::create_on;
+use crate::simulation::witness;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x6c65_7474_6572_732e;
@@ -49,8 +50,6 @@ pub(in crate::simulation) async fn judge(observer: &Observer) -> Result<(), Prob
 /// Creates both topics with their only replica on the new node, and writes the jobs.
 async fn prepare(observer: &Observer) -> Result<(), Problem> {
     let plain = TopicConfig {
-        partitions: 1,
-        replicas: 1,
         segment_bytes: 64 << 10,
         batch_bytes_max: 32 << 10,
         // A topic that spills makes room without deleting records.
@@ -59,8 +58,7 @@ async fn prepare(observer: &Observer) -> Result<(), Problem> {
     };
     let trimmed = TopicConfig { on_pressure: OnPressure::Trim.into(), ..plain };
     for (topic, config) in [(TOPIC, trimmed), (LETTERS, plain)] {
-        observer.client.admin().create_topic(topic, config).await?;
-        place(observer, topic, &[NEW_SPU], async || Ok(())).await?;
+        create_on(observer, topic, config, &[NEW_SPU]).await?;
     }
     let producer = observer.client.producer(TOPIC).build().await?;
     let mut deliveries = Vec::new();

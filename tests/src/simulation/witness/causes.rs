@@ -10,11 +10,11 @@ use plimsoll_host::Random;
 use plimsoll_proto::v1::{AlertState, DiskLevel, SpuState};
 use plimsoll_storage::volume::read_identity;
 
-use super::trials::place;
 use super::{TRUTH_EVERY, settle};
 use crate::simulation::copies::NEW_SPU;
 use crate::simulation::faults::{Fault, Node};
 use crate::simulation::observer::{Observer, Problem};
+use crate::simulation::placed::create_on;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x6361_7573_6573_2e2e;
@@ -139,10 +139,7 @@ async fn fill_slowly(observer: &Observer) -> Result<(), Problem> {
 }
 
 async fn create(observer: &Observer, nodes: &[u8], min_in_sync: u32) -> Result<(), Problem> {
-    let replicas = u32::try_from(nodes.len())?;
-    let config = TopicConfig { partitions: 1, replicas, min_in_sync, ..Default::default() };
-    observer.client.admin().create_topic(TOPIC, config).await?;
-    place(observer, TOPIC, nodes, async || Ok(())).await
+    create_on(observer, TOPIC, TopicConfig { min_in_sync, ..Default::default() }, nodes).await
 }
 
 fn leader(observer: &Observer) -> Option<u32> {

@@ -13,10 +13,11 @@ use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::group::EXPECTED;
 
-use super::trials::{RECORD_BYTES, TOPIC, create, place, write};
+use super::trials::{RECORD_BYTES, TOPIC, create, write};
 use super::{ask, await_named, is_named};
 use crate::simulation::copies::{NEW_SPU, retry};
 use crate::simulation::observer::{self, Observer, Problem};
+use crate::simulation::placed::move_to;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x6772_6f75_7073_2e2e;
@@ -94,7 +95,7 @@ async fn stop_and_move(observer: &Observer, producer: &Producer) -> Result<(), P
     let moves = observer.client.admin().moves();
     // A second move would begin the time anew.
     moves.pause(true).await?;
-    place(observer, TOPIC, &[NEW_SPU], async || Ok(())).await?;
+    move_to(observer, TOPIC, &[NEW_SPU], async || Ok(())).await?;
     observer.host.clock.sleep(SURVEYED_WITHIN).await;
     ask(observer).await?;
     if !is_named(observer, &victim()) {

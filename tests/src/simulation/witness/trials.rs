@@ -4,16 +4,17 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use plimsoll_client::{Producer, Record, SpuId, TopicConfig};
+use plimsoll_client::{Producer, Record, TopicConfig};
 use plimsoll_history::Victim;
 use plimsoll_host::Random;
 use plimsoll_storage::volume::read_identity;
 
 use super::{ask, note_troubles, served, settle, troubles};
-use crate::simulation::copies::{NEW_SPU, retry};
+use crate::simulation::copies::NEW_SPU;
 use crate::simulation::faults::Node;
 use crate::simulation::features::Feature;
 use crate::simulation::observer::{Observer, Problem};
+use crate::simulation::placed::{create_on, move_to};
 use crate::simulation::relocations;
 
 /// Separates these random numbers from those that the seed itself gives.
@@ -49,41 +50,13 @@ pub(in crate::simulation) async fn judge(observer: &Observer) -> Result<(), Prob
 /// Creates the topic with its only replica on this node.
 pub(super) async fn create(observer: &Observer, node: u8, retention_bytes: u64) -> Result<Producer, Problem> {
     let config = TopicConfig {
-        partitions: 1,
-        replicas: 1,
         retention_bytes,
         segment_bytes: 256 << 10,
         batch_bytes_max: 128 << 10,
         ..Default::default()
     };
-    observer.client.admin().create_topic(TOPIC, config).await?;
-    place(observer, TOPIC, &[node], async || Ok(())).await?;
+    create_on(observer, TOPIC, config, &[node]).await?;
     Ok(observer.client.producer(TOPIC).build().await?)
-}
-
-/// Moves the first partition of a topic to these nodes, and runs `meanwhile` again and again until it is there.
-pub(in crate::simulation) async fn place(
-    observer: &Observer,
-    topic: &str,
-    nodes: &[u8],
-    meanwhile: impl AsyncFn() -> Result<(), Problem>,
-) -> Result<(), Problem> {
-    let nodes: Vec<SpuId> = nodes.iter().map(|node| SpuId((*node).into())).collect();
-    let admin = observer.client.admin();
-    retry(observer, "move the witnessed topic", async || {
-        Ok(admin.reassign(topic, 0, nodes.clone(), false).await?)
-    })
-    .await?;
-    loop {
-        meanwhile().await?;
-        let (_, info) = observer.partition_of(topic, 0)?;
-        if info.reassignment.is_none()
-            && info.replicas.iter().map(|replica| SpuId(replica.spu_id)).eq(nodes.iter().copied())
-        {
-            return Ok(());
-        }
-        observer.host.clock.sleep(Duration::from_millis(20)).await;
-    }
 }
 
 pub(super) async fn write(producer: &Producer, records: u64) -> Result<(), Problem> {
@@ -98,7 +71,7 @@ pub(super) async fn write(producer: &Producer, records: u64) -> Result<(), Probl
 async fn move_replica(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a move");
     write(&create(observer, 1, 0).await?, 60).await?;
-    place(observer, TOPIC, &[NEW_SPU], async || ask(observer).await.map(drop)).await
+    move_to(observer, TOPIC, &[NEW_SPU], async || ask(observer).await.map(drop)).await
 }
 
 /// A steady load keeps a topic at its size limit, with three tenths of the disk free. The disk can't fill.
