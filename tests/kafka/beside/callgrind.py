@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-import time
 from collections.abc import Sequence
 from dataclasses import astuple, dataclass
 
@@ -16,6 +15,8 @@ WAITS = (
     "parking_lot::condvar::Condvar::wait_until_internal",
     "parking_lot::condvar::Condvar::notify_one_slow",
 )
+# A node calls this once in each round of upkeep. It is too large to be inlined from another crate.
+TICK = "plimsoll_storage::volume::Volume::tick"
 DUMP_MAX_S = 60
 
 
@@ -41,13 +42,17 @@ class Counts:
         return Counts(*(count * factor for count in astuple(self)))
 
 
+def calls_in(dump: str, function: str) -> int:
+    """The name may have a version, and a level of recursion."""
+    return sum(map(int, re.findall(rf"^cfn={function}(?:[@'].*)?\ncalls=(\d+)", dump, re.MULTILINE)))
+
+
 def counts_in(dump: str) -> Counts:
     def line(name: str) -> list[str]:
         return dump.split(f"\n{name}:", 1)[1].split("\n", 1)[0].split()
 
     def calls(function: str) -> int:
-        """The name may have a version, and a level of recursion."""
-        return sum(map(int, re.findall(rf"^cfn={function}(?:[@'].*)?\ncalls=(\d+)", dump, re.MULTILINE)))
+        return calls_in(dump, function)
 
     totals = dict(zip(line("events"), map(int, line("totals")), strict=False))
     # Only under valgrind, a look at the clock is a system call.
@@ -65,19 +70,21 @@ class CountedCluster(Cluster):
         flags = ("--collect-systime=yes", "--compress-strings=no", "--fair-sched=yes", "--trace-children=yes")
         return ("valgrind", "--tool=callgrind", *flags, f"--callgrind-out-file={self.folder}/{name}.counts")
 
-    def take_counts(self, label: str) -> tuple[Counts, float]:
-        """Returns the sum of all nodes since the last call, and the time at which it ends.
+    def take_counts(self, label: str) -> tuple[Counts, int]:
+        """Returns the sum of all nodes since the last call, and their rounds of upkeep.
 
         The profiles stay in the folder, under this label.
         """
         nodes = {name: process.pid for name, process in self.running.items() if self.wrapper(name)}
-        total, ended = Counts(), time.monotonic()
+        total, ticks = Counts(), 0
         for pid in nodes.values():
             subprocess.run(
                 ["vgdb", f"--pid={pid}", "dump"], check=True, capture_output=True, timeout=DUMP_MAX_S
             )
         for name in nodes:
             [dump] = self.folder.glob(f"{name}.counts.*")
-            total += counts_in(dump.read_text())
+            text = dump.read_text()
+            total += counts_in(text)
+            ticks += calls_in(text, TICK)
             dump.rename(self.folder / f"{label}-{name}.callgrind")
-        return total, ended
+        return total, ticks

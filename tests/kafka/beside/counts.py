@@ -1,10 +1,9 @@
 """Counts what each record costs the storage nodes. `scripts/bench counts` starts it.
 
-Run it on a quiet machine. Under load, the counts of writes are higher, and those of reads are lower.
+Run it on a quiet machine. Under load, the counts are higher.
 """
 
 import argparse
-import contextlib
 import dataclasses
 import json
 import platform
@@ -19,7 +18,7 @@ from builds import need
 from client import Missing
 from figures import figure
 
-from .callgrind import CountedCluster, Counts
+from .callgrind import TICK, CountedCluster, Counts
 from .servers import Servers, load_program, of_plimsoll
 
 # The counts of the optimised build of the tests, for each kind of processor.
@@ -36,8 +35,6 @@ RECORDS_IN_MIB = 1024
 # A multiple of the periods of the upkeep. Otherwise one more round of it would count for the records.
 IDLE_S = 10.0
 UPKEEP_S = 11.0
-# A node that waits for a processor does less upkeep than an idle one. So a long subtraction takes too much.
-SUBTRACTED_MAX = 1 / 3
 
 # For each workload, the fields of its `Counts`.
 Table = dict[str, dict[str, float]]
@@ -72,7 +69,10 @@ AT_MOST = {
 
 
 def count(cluster: CountedCluster, servers: Servers, name: str) -> Counts:
-    """Subtracts what the nodes would have done in the same time without a client."""
+    """Subtracts what as many rounds of upkeep cost without a client.
+
+    The time would be the wrong measure: a node that waits for a processor makes fewer rounds.
+    """
     workload, topic = WORKLOADS[name], f"{name}-{time.time_ns()}"
     servers.create(topic, workload.partitions, workload.nodes)
     if workload.is_read:
@@ -84,25 +84,17 @@ def count(cluster: CountedCluster, servers: Servers, name: str) -> Counts:
     else:
         mode, records, runs, units = "step", SINGLE_RECORDS, 1, SINGLE_RECORDS
         servers.load(mode, topic=topic, count=WARM_RECORDS, **workload.flags)
-    _, began = cluster.take_counts("before")
+    cluster.take_counts("before")
     for _ in range(runs):
         servers.load(mode, topic=topic, count=records, **workload.flags)
-    busy, busy_until = cluster.take_counts(name)
-    time.sleep(max(busy_until + IDLE_S - time.monotonic(), 0))
-    idle, idle_until = cluster.take_counts("idle")
+    idle_until = time.monotonic() + IDLE_S
+    busy, busy_ticks = cluster.take_counts(name)
+    time.sleep(max(idle_until - time.monotonic(), 0))
+    idle, idle_ticks = cluster.take_counts("idle")
     servers.load("delete", topic=topic)
-    idle_share = (busy_until - began) / (idle_until - busy_until)
-    if idle.instructions * idle_share > busy.instructions * SUBTRACTED_MAX:
-        raise Missing(f"{name} took {busy_until - began:.0f} s, so the upkeep hides it; use a quiet machine")
-    return (busy + idle * -idle_share) * (1 / units)
-
-
-def count_when_quiet(cluster: CountedCluster, servers: Servers, name: str) -> Counts:
-    """A busy moment of the machine spoils one measurement. A busy machine spoils them all."""
-    for _ in range(ATTEMPTS - 1):
-        with contextlib.suppress(Missing):
-            return count(cluster, servers, name)
-    return count(cluster, servers, name)
+    if not idle_ticks:
+        raise RuntimeError(f"the profile has no call of {TICK}; was it renamed?")
+    return (busy + idle * -(busy_ticks / idle_ticks)) * (1 / units)
 
 
 def measure(binary: Path, builds: Path, folder: Path, names: Sequence[str]) -> Table:
@@ -112,7 +104,7 @@ def measure(binary: Path, builds: Path, folder: Path, names: Sequence[str]) -> T
     for nodes in sorted({WORKLOADS[name].nodes for name in names}):
         with CountedCluster(binary, folder / f"{nodes}-nodes", nodes, byte_limit=8 << 30) as cluster:
             for name in (name for name in names if WORKLOADS[name].nodes == nodes):
-                counts = dataclasses.asdict(count_when_quiet(cluster, of_plimsoll(program, cluster), name))
+                counts = dataclasses.asdict(count(cluster, of_plimsoll(program, cluster), name))
                 found[name] = {what: round(value, 1) for what, value in counts.items()}
     return found
 
