@@ -118,12 +118,13 @@ def drill(cluster: Cluster, nodes: Iterable[int] = (), *, ends: bool = False) ->
         await_disk(cluster, spu, is_full=not ends)
 
 
-def await_disk(cluster: Cluster, spu: int, *, is_full: bool) -> None:
-    def is_there() -> bool:
-        [volume] = shown(cluster, "disk", "--spu", str(spu))["volumes"]
-        return bool(volume["level"] == "read-only") == is_full
+def is_read_only(cluster: Cluster, spu: int) -> bool:
+    [volume] = shown(cluster, "disk", "--spu", str(spu))["volumes"]
+    return bool(volume["level"] == "read-only")
 
-    until(f"the disk of node {spu}", is_there)
+
+def await_disk(cluster: Cluster, spu: int, *, is_full: bool) -> None:
+    until(f"the disk of node {spu}", lambda: is_read_only(cluster, spu) == is_full)
 
 
 def move_leader(cluster: Cluster, topic: str) -> None:

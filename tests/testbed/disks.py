@@ -5,7 +5,7 @@ import errno
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 FILLER = "filler"
@@ -43,6 +43,16 @@ def fill(disk: Path, leave_bytes: int = 0) -> None:
                     raise
                 # A server allocates at the same time, or the filesystem needs blocks for itself.
                 step = step // (2 * BLOCK_BYTES) * BLOCK_BYTES
+
+
+def fill_and_ask(disk: Path, is_full: Callable[[], bool]) -> bool:
+    """One step of a wait for a full disk.
+
+    One fill may not be enough. The node then gives its unused preallocation back, and after quick writes
+    that is more than the read-only mark of a small disk.
+    """
+    fill(disk)
+    return is_full()
 
 
 def is_filled(disk: Path) -> bool:

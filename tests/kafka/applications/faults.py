@@ -3,6 +3,7 @@
 import contextlib
 import json
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 from cases import expect
@@ -65,10 +66,13 @@ def fill_for_real(trial: Trial) -> None:
     """Takes the last byte of each filesystem of `own_disks`. Without them, it begins a drill."""
     if not all(disk_of(trial, spu).is_mount() for spu in nodes(trial)):
         print("note: no filesystem could be mounted, so the disks are full by a drill", flush=True)
-        return fill(trial, list(nodes(trial)))
+        fill(trial, list(nodes(trial)))
+        return
     for spu in nodes(trial):
         disks.fill(disk_of(trial, spu))
-    return until_full(trial, list(nodes(trial)))
+    for spu in nodes(trial):
+        is_full = partial(are_full, trial, [spu])
+        trial.until(f"a full disk on node {spu}", partial(disks.fill_and_ask, disk_of(trial, spu), is_full))
 
 
 def make_room(trial: Trial) -> None:
@@ -82,15 +86,12 @@ def make_room(trial: Trial) -> None:
 def fill(trial: Trial, spus: list[int]) -> None:
     for spu in spus:
         trial.cluster.plimsoll("disk", "drill", "--spu", str(spu), "--ttl", "10min")
-    until_full(trial, spus)
+    trial.until(f"full disks on {spus}", lambda: are_full(trial, spus))
 
 
-def until_full(trial: Trial, spus: list[int]) -> None:
-    def are_full() -> bool:
-        volumes = json.loads(trial.cluster.plimsoll("disk", "-o", "json"))["volumes"]
-        return {volume["spu"] for volume in volumes if volume["level"] == "read-only"} >= set(spus)
-
-    trial.until(f"full disks on {spus}", are_full)
+def are_full(trial: Trial, spus: list[int]) -> bool:
+    volumes = json.loads(trial.cluster.plimsoll("disk", "-o", "json"))["volumes"]
+    return {volume["spu"] for volume in volumes if volume["level"] == "read-only"} >= set(spus)
 
 
 Fault = Callable[[Trial], None]

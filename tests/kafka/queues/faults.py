@@ -3,13 +3,14 @@
 import os
 import signal
 import time
+from functools import partial
 
 from cases import expect
 from client import Unsupported
 from oracle.groups import commit
 from oracle.queues import FETCH, REJECT, RELEASE, deliveries
 from oracle.session import until
-from side import CLEANED, await_disk, drill, move_leader, shown
+from side import CLEANED, drill, is_read_only, move_leader, shown
 from testbed import disks
 from testbed.processes import freeze
 
@@ -27,8 +28,8 @@ def fill(it: Shop) -> None:
     """Takes the last byte of each disk, or begins a drill if the test could mount none."""
     for spu in leader_last(it):
         if (folder := it.cluster.folder / f"spu-{spu}").is_mount():
-            disks.fill(folder)
-            await_disk(it.cluster, spu, is_full=True)
+            is_full = partial(is_read_only, it.cluster, spu)
+            until(f"a full disk on node {spu}", partial(disks.fill_and_ask, folder, is_full))
         else:
             drill(it.cluster, [spu])
 

@@ -18,7 +18,7 @@ from testbed.ports import free_ports
 
 from .as_fixture import IMAGE
 from .laptop import PATIENCE_S, ROOT, Laptop, Server, until
-from .on_disks import mounted
+from .on_disks import fill_until_refused, mounted
 
 PAGE = ROOT / "docs/start/bundled-kafka.md"
 FULL_S = 180
@@ -179,8 +179,7 @@ def arroyo_lives_through_three_minutes_of_a_full_disk(laptop: Laptop, python: Pa
     backlog.send("ingest-transactions", 1000, count=500)
     backlog.await_all()
 
-    disks.fill(disk)
-    until("the disk is full", lambda: laptop.type("cluster ready", sentry.server, code=None).returncode == 20)
+    fill_until_refused(laptop, disk, sentry.server)
     full_until = time.monotonic() + FULL_S
     assert sentry.is_healthy()
     late_read = sentry.consume("read", "late", "ingest-transactions")

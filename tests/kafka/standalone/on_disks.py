@@ -10,7 +10,7 @@ from pathlib import Path
 from large_disks import large_disk
 from testbed import disks
 
-from .laptop import Laptop, skip, until, write_with_kafka
+from .laptop import Laptop, Server, skip, until, write_with_kafka
 
 SHORT = "room is short"
 
@@ -21,6 +21,13 @@ def mounted(laptop: Laptop, disk: contextlib.AbstractContextManager[Path]) -> Pa
         return laptop.ends.enter_context(disk)
     except disks.MountError as why:
         skip(laptop, str(why))
+
+
+def fill_until_refused(laptop: Laptop, disk: Path, server: Server) -> None:
+    def is_full() -> bool:
+        return laptop.type("cluster ready", server, code=None).returncode == 20
+
+    until("the disk is full", lambda: disks.fill_and_ask(disk, is_full))
 
 
 def a_few_gib_on_a_large_disk_are_enough(laptop: Laptop) -> None:
@@ -66,7 +73,7 @@ def health_names_the_file_that_grew_and_its_advice_ends_the_refusal(laptop: Lapt
 
     before = rate()
     until("the node has looked again", lambda: rate() != before)
-    disks.fill(disk)
+    fill_until_refused(laptop, disk, server)
     until("the cause", lambda: "have grown by" in health() and len(health().splitlines()) == 3)
     effect, cause, way_out = health().splitlines()
     assert effect.startswith("CRITICAL  The disk of node 1 is full. Producers of idle are refused"), effect
@@ -83,8 +90,7 @@ def each_change_of_the_plan_is_accepted_on_a_full_disk(laptop: Laptop) -> None:
     disk = mounted(laptop, disks.small_disk(laptop.home / "disk", 128))
     server = laptop.serve(disk / "data", "--create-topic", "logs")
     laptop.type("produce logs", server, ("x" * 100_000 + "\n") * 560)
-    disks.fill(disk)
-    until("the disk is full", lambda: laptop.type("cluster ready", server, code=None).returncode == 20)
+    fill_until_refused(laptop, disk, server)
     until(
         "also for the controller",
         lambda: "CONTROLLER_DISK" in laptop.type("health -o wide", server, code=None).stdout,

@@ -16,7 +16,7 @@ from testbed import disks
 from testbed.ports import free_ports
 
 from .laptop import PATIENCE_S, Laptop, Server, skip, until, write_with_kafka
-from .on_disks import mounted
+from .on_disks import fill_until_refused, mounted
 
 USER = 65532
 FUSE_EXAMPLE = "usr/share/doc/libfuse3-dev/examples/passthrough_ll.c"
@@ -124,8 +124,7 @@ def a_full_disk_is_healthy_for_consumers_and_the_journal_is_no_other_file(laptop
     assert volume["others_bytes"] < 8 << 20, volume
     until("the topic for offsets", lambda: succeeds(laptop, "topic describe __offsets", server))
     laptop.type("group list", server)
-    disks.fill(disk)
-    until("the disk is full", lambda: laptop.type("cluster ready", server, code=None).returncode == 20)
+    fill_until_refused(laptop, disk, server)
     laptop.type("cluster ready --consumers", server)
 
     # Compose starts the consumers only after a check that follows the start.
