@@ -1,8 +1,8 @@
 //! Turns error numbers of the operating system into [`DiskError`]. No other code does that.
 //!
 //! An error is classified by its errno and by the operation, never by its text. The same ENOSPC is
-//! recoverable from a write and final from a sync. A failed sync is never repeated: a thin volume returned
-//! EIO for the first fsync and OK for the second.
+//! recoverable from a write and final from a sync. A failed sync of cached writes is never repeated: a thin volume
+//! returned EIO for the first fsync and OK for the second.
 
 use plimsoll_proto::disk::DiskCause;
 use rustix::io::Errno;

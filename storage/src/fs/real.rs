@@ -373,9 +373,21 @@ struct RealFile {
 }
 
 impl RealFile {
-    /// A write-through that fails may leave all of its `asked` bytes in the cache, so the caller must cut them off.
-    fn write_error(&self, errno: Errno, written: usize, asked: usize) -> DiskError {
-        Self::error(Operation::Write, errno, if self.writes_through { asked } else { written })
+    /// A write-through that fails may leave all of its bytes in the cache, so the caller must cut them off.
+    fn write_error(&self, mut errno: Errno, written: usize, pieces: &[&[u8]], offset: u64) -> DiskError {
+        if !self.writes_through {
+            return Self::error(Operation::Write, errno, written);
+        }
+        let asked: usize = pieces.iter().map(|piece| piece.len()).sum();
+        // FUSE says EIO if its server took only a part. A write of the last byte alone gets the server's reason.
+        if errno == Errno::IO
+            && let Some(last) = pieces.iter().rev().find_map(|piece| piece.last())
+            && let Err(reason) =
+                rustix::io::pwrite(&self.fd, &[*last], offset.saturating_add(asked as u64 - 1))
+        {
+            errno = reason;
+        }
+        Self::error(Operation::Write, errno, asked)
     }
 
     fn error(operation: Operation, errno: Errno, written: usize) -> DiskError {
@@ -406,7 +418,7 @@ impl DiskFile for RealFile {
                 Ok(0) => return Err(DiskError::Unknown { errno: 0, operation: Operation::Write.name() }),
                 Ok(taken) => written += taken,
                 Err(Errno::INTR) => {}
-                Err(errno) => return Err(self.write_error(errno, written, bytes.len())),
+                Err(errno) => return Err(self.write_error(errno, written, &[bytes], offset)),
             }
         }
         Ok(())
@@ -419,10 +431,7 @@ impl DiskFile for RealFile {
         let taken = match rustix::io::pwritev(&self.fd, &parts, offset) {
             Ok(taken) => taken,
             Err(Errno::INTR) => 0,
-            Err(errno) => {
-                let asked = pieces.iter().map(|piece| piece.len()).sum();
-                return Err(self.write_error(errno, 0, asked));
-            }
+            Err(errno) => return Err(self.write_error(errno, 0, pieces, offset)),
         };
         let mut at = 0;
         for piece in pieces {
@@ -437,10 +446,14 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> Result<(), DiskError> {
-        match sys::fdatasync(&self.fd) {
-            // The kernel repeats the error of a write on each other descriptor of the file. That write was refused, and all
-            // that succeeded are durable.
-            Err(Errno::NOSPC | Errno::DQUOT) if self.writes_through => Ok(()),
+        let mut synced = sys::fdatasync(&self.fd);
+        // The kernel repeats the error of a write once on each other descriptor of the file. That write was refused, and all
+        // that succeeded are durable. So only an EIO that stays is the sync's own.
+        if self.writes_through && synced == Err(Errno::IO) {
+            synced = sys::fdatasync(&self.fd);
+        }
+        match synced {
+            Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG) if self.writes_through => Ok(()),
             // Not retried on EINTR either: a failed sync is final, whatever the errno.
             synced => synced.map_err(|errno| Self::error(Operation::Sync, errno, 0)),
         }

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import resource
 import shutil
 import subprocess
 from functools import partial
@@ -192,8 +193,11 @@ def no_early_topic_turns_await_recovery_off(laptop: Laptop) -> None:
     assert laptop.partitions(server) == {}
 
 
-def a_network_disk_that_fills_is_full_and_not_failed(laptop: Laptop) -> None:
-    """The example filesystem of libfuse, with its write-back cache, stands in for NFS."""
+def network_disk(laptop: Laptop) -> tuple[Path, Path, int]:
+    """Returns the mount, the disk behind it, and the process that serves it.
+
+    The example filesystem of libfuse, with its write-back cache, stands in for NFS.
+    """
     root = Path(os.environ.get("FUSE_ROOT", "/"))
     libraries = [*root.glob("usr/lib/*/libfuse3.so.3"), *root.glob("lib/*/libfuse3.so.3")]
     if not (libraries and (root / FUSE_EXAMPLE).exists() and Path("/dev/fuse").exists()):
@@ -204,13 +208,33 @@ def a_network_disk_that_fills_is_full_and_not_failed(laptop: Laptop) -> None:
     program = laptop.home / "share"
     flags = ["-D_FILE_OFFSET_BITS=64", f"-I{root}/usr/include/fuse3", f"-Wl,-rpath,{libraries[0].parent}"]
     subprocess.run(["cc", *flags, root / FUSE_EXAMPLE, libraries[0], "-o", program], check=True)
+    # Like Python, it then ignores the signal of a file that is too large.
     share = laptop.ends.enter_context(
-        subprocess.Popen([program, "-f", "-o", f"source={far},writeback", near])
+        subprocess.Popen([program, "-f", "-o", f"source={far},writeback", near], restore_signals=False)
     )
     laptop.ends.callback(share.kill)
     until("the mount", near.is_mount)
     laptop.ends.callback(subprocess.call, ["umount", "--lazy", str(near)])
+    return near, far, share.pid
 
+
+def a_network_disk_that_takes_half_a_write_is_full_and_not_failed(laptop: Laptop) -> None:
+    """A limit on the size of files is invisible to the node, so it can't refuse the record in advance."""
+    near, _, share = network_disk(laptop)
+    server = laptop.serve(near / "data", "--create-topic", "events")
+    laptop.type("produce events", server, "a\n")
+    _, most = resource.prlimit(share, resource.RLIMIT_FSIZE)
+    resource.prlimit(share, resource.RLIMIT_FSIZE, (600 << 10, most))
+    laptop.type("produce events --on-full fail --deadline 20s", server, "x" * 900_000, code=20)
+    resource.prlimit(share, resource.RLIMIT_FSIZE, (most, most))
+    laptop.type("produce events", server, "b\n")
+    assert laptop.type("consume events --until-end", server).stdout == "a\nb\n"
+    server.stop()
+    assert not server.logged("io_error") and not server.logged("sync_failed")
+
+
+def a_network_disk_that_fills_is_full_and_not_failed(laptop: Laptop) -> None:
+    near, far, _ = network_disk(laptop)
     server = laptop.serve(near / "data", "--create-topic", "events")
     laptop.type("produce events", server, "a\nb\n")
     assert read_and_commit(server.at["kafka"], "events", 1) == [b"a"]
@@ -294,6 +318,7 @@ CASES = [
     a_partition_of_another_user_is_named_with_its_owner,
     a_kill_is_no_power_loss_where_the_block_devices_are_hidden,
     no_early_topic_turns_await_recovery_off,
+    a_network_disk_that_takes_half_a_write_is_full_and_not_failed,
     a_network_disk_that_fills_is_full_and_not_failed,
     three_machines_keep_the_records_the_creation_of_topics_and_the_marks,
 ]
