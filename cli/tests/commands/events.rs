@@ -44,6 +44,15 @@ fn flood_with_routine_events(cluster: &Cluster) {
     });
 }
 
+/// Also waits for the topic for offsets, which follows the first topic. Its event would otherwise come at any time.
+fn create_first_topic(cluster: &Cluster, name: &str) {
+    must(cluster, &format!("topic create {name}"));
+    eventually(|| {
+        let (created, _) = listed(cluster, "--kind topic_created");
+        topics(&created).contains(&"__offsets").then_some(()).ok_or(created.to_string())
+    });
+}
+
 /// Reads lines up to the first one with these words.
 fn lines_until(reader: &mut BufReader<impl Read>, words: &str) -> Vec<String> {
     let mut lines = Vec::new();
@@ -61,12 +70,7 @@ fn lines_until(reader: &mut BufReader<impl Read>, words: &str) -> Vec<String> {
 #[test]
 fn a_list_of_events_that_is_cut_says_how_to_get_the_rest() {
     let mut cluster = Cluster::start("events-cut");
-    // The topic for offsets follows the first topic.
-    must(&cluster, "topic create first");
-    eventually(|| {
-        let (created, _) = listed(&cluster, "--kind topic_created");
-        topics(&created).contains(&"__offsets").then_some(()).ok_or(created.to_string())
-    });
+    create_first_topic(&cluster, "first");
     for topic in ["a", "b", "c"] {
         must(&cluster, &format!("topic create {topic}"));
     }
@@ -95,7 +99,7 @@ fn a_list_of_events_that_is_cut_says_how_to_get_the_rest() {
 #[test]
 fn routine_events_are_dropped_with_a_warning_and_a_deletion_stays() {
     let mut cluster = Cluster::start("events-dropped");
-    must(&cluster, "topic create payroll");
+    create_first_topic(&cluster, "payroll");
     let shipped = listed(&cluster, "--limit 1").0["next_after"].clone();
     must(&cluster, "topic delete payroll");
     flood_with_routine_events(&cluster);
