@@ -141,13 +141,17 @@ impl Claims {
         let listed = self.list().await?;
         let Some(committed) = registry.exchange(None).await else { return Ok(None) };
         self.follow(committed);
-        if let Some(rival) = rival(&listed, committed) {
-            return Err(StoreError::Failed(format!(
+        let refusal = rival(&listed, committed).map(|rival| {
+            StoreError::Failed(format!(
                 "another cluster with this id has used the store since this one was copied (claim {}, here {}); \
                  this copy uploads and deletes nothing; stop it, and run `plimsoll cluster restore` on its directories; \
                  if another cluster has taken over with `plimsoll cluster recover`, stop this one for good",
                 rival.generation, committed.generation
-            )));
+            ))
+        });
+        self.store.note_rival(refusal.clone());
+        if let Some(refusal) = refusal {
+            return Err(refusal);
         }
         if committed.generation > 0 && !listed.contains(&committed) {
             self.write(self.store.folder_of(self.cluster), committed).await?;

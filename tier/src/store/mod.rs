@@ -135,6 +135,8 @@ struct RecordedPlace {
     lacks_marker: bool,
     /// Time of the last reading that failed.
     failed_at: Duration,
+    /// Set while the last comparison of the claims has shown that another cluster holds the store.
+    rival: Option<StoreError>,
 }
 
 struct Inner {
@@ -208,8 +210,18 @@ impl Store {
     }
 
     /// The error of the work that has been failing for longest, and that time. `None` if no work is being retried.
+    ///
+    /// The claim of another cluster takes the place of that error. Work waits behind it, and keeps errors that are long past.
     pub fn fault(&self) -> Option<(Duration, StoreError)> {
-        self.0.faults.oldest().map(|(since, error)| (self.0.host.clock.now().saturating_sub(since), error))
+        let (since, error) = self.0.faults.oldest()?;
+        let rival = self.recorded().and_then(|place| place.rival);
+        Some((self.0.host.clock.now().saturating_sub(since), rival.unwrap_or(error)))
+    }
+
+    pub(crate) fn note_rival(&self, rival: Option<StoreError>) {
+        if let Some(place) = self.0.recorded.lock().ignore_poison().as_mut() {
+            place.rival = rival;
+        }
     }
 
     /// The cause of the fault, as far as the marker tells it.
@@ -323,6 +335,7 @@ impl Store {
                 marker: recorded.marker.clone(),
                 lacks_marker: false,
                 failed_at: self.0.host.clock.now(),
+                rival: None,
             });
         }
         if let Ok(folder) = ClusterId::from_slice(&recorded.folder) {

@@ -46,6 +46,25 @@ async fn a_copy_neither_uploads_nor_expires_nor_deletes_a_topic() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_old_error_of_work_that_now_waits_does_not_hide_the_other_cluster() {
+    let (world, original) = (World::new(), Registry::default());
+    let (node, copy) = (world.node(1).await, original.backed_up());
+    world.state().end = OBJECT;
+    node.report_after(SETTLED, join(node.elected(), node.tier.claims.keep(&original))).await;
+
+    let (node, topics) = (world.node(1).await, deleted());
+    world.state().is_down = true;
+    let claim_later = async {
+        world.host.clock.sleep(Duration::from_secs(1)).await;
+        world.state().is_down = false;
+        node.tier.claims.keep(&copy).await;
+    };
+    let report =
+        node.report_after(SETTLED, join(node.tier.sweeper.deleted_topics(&topics), claim_later)).await;
+    assert!(report.as_ref().is_some_and(|words| words.contains("another cluster")), "{report:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_running_cluster_renews_its_claim_and_old_metadata_is_no_fault() {
     let (world, registry) = (World::new(), Registry::default());
     let (first, second) = (world.node(1).await, world.node(1).await);
