@@ -47,12 +47,15 @@ async fn a_copy_neither_uploads_nor_expires_nor_deletes_a_topic() {
 
 #[tokio::test(start_paused = true)]
 async fn an_old_error_of_work_that_now_waits_does_not_hide_the_other_cluster() {
-    let (world, original) = (World::new(), Registry::default());
-    let (node, copy) = (world.node(1).await, original.backed_up());
+    let world = World::new();
+    let original = Registry::default();
+    let copy = original.backed_up();
+    let node = world.node(1).await;
     world.state().end = OBJECT;
     node.report_after(SETTLED, join(node.elected(), node.tier.claims.keep(&original))).await;
 
-    let (node, topics) = (world.node(1).await, deleted());
+    let node = world.node(1).await;
+    let topics = deleted();
     world.state().is_down = true;
     let claim_later = async {
         world.host.clock.sleep(Duration::from_secs(1)).await;
