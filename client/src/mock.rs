@@ -2,19 +2,26 @@
 //! answers.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use plimsoll_host::{Host, ServerOptions, Task};
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::locks::IgnorePoison as _;
+use plimsoll_proto::settings::named_groups;
 use plimsoll_proto::v1::fetch_response::Result as Answer;
 use plimsoll_proto::v1::metadata_server::{Metadata, MetadataServer};
 use plimsoll_proto::v1::spu_server::{Spu, SpuServer};
 use plimsoll_proto::v1::{self, ErrorDetail};
 use tokio::sync::watch;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
+use tonic::server::NamedService;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::client::Client;
@@ -31,11 +38,12 @@ pub(crate) struct MockCluster {
     servers: Vec<Task>,
 }
 
-/// The prepared answers of the storage node, in order. The last answer is repeated.
+/// The prepared answers of the servers, in order. The last answer is repeated.
 #[derive(Default)]
 struct Script {
     fetches: Mutex<VecDeque<Answer>>,
     ends: Mutex<VecDeque<Result<v1::ListOffsetsResponse, ErrorDetail>>>,
+    admin_refusals: Mutex<VecDeque<ErrorDetail>>,
 }
 
 fn next<T: Clone>(answers: &Mutex<VecDeque<T>>) -> Option<T> {
@@ -67,7 +75,7 @@ impl MockCluster {
             ..Default::default()
         });
         let stopping = watch::Sender::new(false);
-        let (address, controller) = serve_controller(&host, &updates, &stopping).await;
+        let (address, controller) = serve_controller(&host, &updates, &stopping, &script).await;
         let client = Client::builder().controllers([address]).call_timeout(Duration::from_secs(20));
         let client = client.build().await.expect("it answers");
         Self { client, updates, script, stopping, servers: vec![node, controller] }
@@ -76,7 +84,8 @@ impl MockCluster {
     /// Starts another controller, announces it in the metadata, and stops the current one.
     pub(crate) async fn replace_controller(&mut self) {
         let stopping = watch::Sender::new(false);
-        let (address, controller) = serve_controller(&Host::real(), &self.updates, &stopping).await;
+        let (address, controller) =
+            serve_controller(&Host::real(), &self.updates, &stopping, &self.script).await;
         self.servers.push(controller);
         self.updates.send_modify(|update| {
             update.version += 1;
@@ -90,7 +99,7 @@ impl MockCluster {
     /// Starts another storage node, which is not in the metadata. Returns its address.
     pub(crate) async fn another_node(&mut self, fetches: impl IntoIterator<Item = Answer>) -> String {
         let script =
-            Arc::new(Script { fetches: Mutex::new(fetches.into_iter().collect()), ends: Mutex::default() });
+            Arc::new(Script { fetches: Mutex::new(fetches.into_iter().collect()), ..Script::default() });
         let (address, node) = serve_node(&Host::real(), &script).await;
         self.servers.push(node);
         address
@@ -107,6 +116,21 @@ impl MockCluster {
         answers: impl IntoIterator<Item = Result<v1::ListOffsetsResponse, ErrorDetail>>,
     ) {
         *self.script.ends.lock().ignore_poison() = answers.into_iter().collect();
+    }
+
+    /// Refuses every administrative call with this error.
+    pub(crate) fn refuse_admin_calls(&self, refusal: ErrorDetail) {
+        *self.script.admin_refusals.lock().ignore_poison() = [refusal].into();
+    }
+
+    /// Makes every topic wait for this group.
+    pub(crate) fn name_group(&self, group: &str) {
+        self.updates.send_modify(|update| {
+            update.version += 1;
+            for topic in &mut update.topics {
+                named_groups::note(&mut topic.kafka_settings, group);
+            }
+        });
     }
 
     /// Removes the leaders of all partitions.
@@ -143,11 +167,13 @@ async fn serve_controller(
     host: &Host,
     updates: &watch::Sender<v1::MetadataUpdate>,
     stopping: &watch::Sender<bool>,
+    script: &Arc<Script>,
 ) -> (String, Task) {
     let listener = host.network.bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let controller = plimsoll_host::server(&ServerOptions::default())
         .add_service(MetadataServer::new(MockController(updates.clone(), stopping.subscribe())))
+        .add_service(MockAdmin(Arc::clone(script)))
         .serve_with_incoming(listener.into_incoming());
     (address, host.tasks.spawn("mock controller", async move { drop(controller.await) }))
 }
@@ -189,6 +215,29 @@ impl Metadata for MockController {
         }
         let stopped = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
         Ok(Response::new(Box::pin(updates.map(Ok).take_until(Box::pin(stopped)))))
+    }
+}
+
+/// Refuses every administrative call.
+#[derive(Clone)]
+struct MockAdmin(Arc<Script>);
+
+impl NamedService for MockAdmin {
+    const NAME: &'static str = v1::admin_server::SERVICE_NAME;
+}
+
+impl Service<http::Request<Body>> for MockAdmin {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _request: http::Request<Body>) -> Self::Future {
+        let refusal = next(&self.0.admin_refusals).map(Status::from);
+        ready(Ok(refusal.unwrap_or_else(|| Status::unimplemented("no answer is prepared")).into_http()))
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
+use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::reasons::{Help, meaning};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -38,16 +39,24 @@ pub(super) fn coordinator(client: &Client, group: &str) -> Option<(SpuId, String
     Some((leader, image.address(leader)?.to_owned()))
 }
 
-/// Creates the internal topic for offsets if the cluster does not have it yet.
+/// Creates the internal topic for offsets if the cluster does not have it yet, and waits until the client's metadata has it.
 pub(super) async fn ensure_topic(client: &Client) -> Result<(), GroupError> {
-    if client.metadata().topic_by_name(OFFSETS_TOPIC).is_some() {
+    let has_topic = |image: &MetadataImage| image.topic_by_name(OFFSETS_TOPIC).is_some();
+    if has_topic(&client.metadata()) {
         return Ok(());
     }
+    let clock = &client.shared.host.clock;
+    let waited = client.shared.call_timeout;
+    let deadline = clock.now().saturating_add(waited);
     match client.admin().create_topic(OFFSETS_TOPIC, v1::TopicConfig::default()).await {
-        Ok(_) => Ok(()),
-        Err(AdminError::Refused(refusal)) if refusal.reason() == Reason::TopicExists => Ok(()),
-        Err(error) => Err(GroupError::Admin(error)),
+        Ok(_) => {}
+        Err(AdminError::Refused(refusal)) if refusal.reason() == Reason::TopicExists => {}
+        Err(error) => return Err(GroupError::Admin(error)),
     }
+    if client.wait_metadata(deadline.saturating_sub(clock.now()), has_topic).await {
+        return Ok(());
+    }
+    Err(GroupError::TimedOut { waited, outcome: Outcome::NotWritten, last: Some(LastCause::NoLeader) })
 }
 
 /// Returns whether the same call may succeed at the coordinator of the group's partition, which may be another node by
@@ -331,4 +340,22 @@ pub(super) async fn fetch(
 /// Returns separate connections for the heartbeat task.
 pub(super) fn connections(client: &Client) -> Connections {
     client.shared.connections.separate()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mock::MockCluster;
+
+    #[tokio::test]
+    async fn metadata_that_lags_behind_the_topic_for_offsets_gives_no_empty_list() {
+        let cluster = MockCluster::start(&["t"]).await;
+        cluster.name_group("billing");
+        cluster.refuse_admin_calls(ErrorDetail::not_written(Reason::TopicExists, "it exists"));
+        let builder = Client::builder().controllers(cluster.client.shared.controllers());
+        let client = builder.call_timeout(Duration::from_secs(1)).build().await.expect("built");
+
+        let error = client.list_groups().await.expect_err("billing is a group");
+        assert!(error.is_retryable(), "{error}");
+    }
 }
