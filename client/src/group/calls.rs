@@ -7,7 +7,6 @@ use std::time::Duration;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
-use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::reasons::{Help, meaning};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -39,21 +38,22 @@ pub(super) fn coordinator(client: &Client, group: &str) -> Option<(SpuId, String
     Some((leader, image.address(leader)?.to_owned()))
 }
 
-/// Creates the internal topic for offsets if the cluster does not have it yet, and waits until the client's metadata has it.
+/// Creates the internal topic for offsets if the cluster does not have it yet. The client's metadata may get it only later.
 pub(super) async fn ensure_topic(client: &Client) -> Result<(), GroupError> {
-    let has_topic = |image: &MetadataImage| image.topic_by_name(OFFSETS_TOPIC).is_some();
-    if has_topic(&client.metadata()) {
+    if client.metadata().topic_by_name(OFFSETS_TOPIC).is_some() {
         return Ok(());
     }
-    let clock = &client.shared.host.clock;
-    let waited = client.shared.call_timeout;
-    let deadline = clock.now().saturating_add(waited);
     match client.admin().create_topic(OFFSETS_TOPIC, v1::TopicConfig::default()).await {
-        Ok(_) => {}
-        Err(AdminError::Refused(refusal)) if refusal.reason() == Reason::TopicExists => {}
-        Err(error) => return Err(GroupError::Admin(error)),
+        Ok(_) => Ok(()),
+        Err(AdminError::Refused(refusal)) if refusal.reason() == Reason::TopicExists => Ok(()),
+        Err(error) => Err(GroupError::Admin(error)),
     }
-    if client.wait_metadata(deadline.saturating_sub(clock.now()), has_topic).await {
+}
+
+/// Waits until the client's metadata has the internal topic for offsets.
+pub(super) async fn await_topic(client: &Client) -> Result<(), GroupError> {
+    let waited = client.shared.call_timeout;
+    if client.wait_metadata(waited, |image| image.topic_by_name(OFFSETS_TOPIC).is_some()).await {
         return Ok(());
     }
     Err(GroupError::TimedOut { waited, outcome: Outcome::NotWritten, last: Some(LastCause::NoLeader) })

@@ -212,6 +212,7 @@ impl Client {
         // A named group holds records even in a cluster that has no coordinators yet.
         if self.metadata().topics.values().any(|topic| !topic.named_groups().is_empty()) {
             calls::ensure_topic(self).await?;
+            calls::await_topic(self).await?;
         }
         let found = calls::call_all(self, wanted, Connections::group, |mut groups| async move {
             let answer = groups.list_groups(v1::ListGroupsRequest {}).await?.into_inner();
