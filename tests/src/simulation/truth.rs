@@ -9,6 +9,7 @@ use plimsoll_proto::ids::{Incarnation, Offset, PartitionId, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_storage::fs::memory::MemoryDisk;
 use plimsoll_storage::fs::{Disk as _, OpenMode};
+use plimsoll_storage::inspect::LogFiles;
 use tokio::sync::watch;
 
 use super::faults::Node;
@@ -135,6 +136,9 @@ impl Truth {
         let end = self.disks.get(&node).and_then(|disk| {
             let dir = format!("partitions/{}-{}", partition.topic_id, partition.index);
             let (base, path) = segments(disk, &dir)?.into_iter().max()?;
+            if begins_with_hole(disk, &path) {
+                return end_behind_cut(disk, dir, base).or(Some(base));
+            }
             let from = self.walked.get(&(node, path.clone())).copied();
             let (end, walked) = walk(disk, &path, base, from)?;
             if let Some(walked) = walked {
@@ -188,6 +192,20 @@ fn walk(disk: &MemoryDisk, path: &str, base: u64, from: Option<Walked>) -> Optio
     Some((end, last))
 }
 
+/// True if the blocks of the first batches were freed, as a trim into the segment does.
+fn begins_with_hole(disk: &MemoryDisk, path: &str) -> bool {
+    let mut head = [0; HEAD_BYTES];
+    let read = disk.open(path, OpenMode::Read).and_then(|file| file.read_at(&mut head, 0));
+    read.is_ok_and(|read| read == HEAD_BYTES) && head == [0; HEAD_BYTES]
+}
+
+/// Returns the end offset of the good batches in a segment with a cut. Only the checkpoint tells where they begin.
+fn end_behind_cut(disk: &MemoryDisk, dir: String, base: u64) -> Option<u64> {
+    let base_offsets = vec![Offset::new(base).ok()?];
+    let files = LogFiles { partition: None, dir, base_offsets, is_store: false };
+    Some(files.verify(disk).ok()?.log_end.get())
+}
+
 /// Returns the positions of the batches in a segment, without their heads.
 pub(super) fn bodies(disk: &MemoryDisk, path: &str) -> Vec<(u64, u64)> {
     let Ok(file) = disk.open(path, OpenMode::Read) else { return Vec::new() };
@@ -223,12 +241,20 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord};
+    use plimsoll_proto::ids::{ClusterId, LeaderEpoch, TopicId, VolumeId};
     use plimsoll_storage::fs::DiskFile;
     use plimsoll_storage::fs::memory::MemoryDiskSettings;
+    use plimsoll_storage::log::LogSettings;
+    use plimsoll_storage::volume::{Driver, ReplicaGuards, VolumeSettings};
 
     use super::*;
 
     const PATH: &str = "00000000000000000007.log";
+    const PARTITION: PartitionId = PartitionId { topic_id: TopicId([7; 16]), index: 0 };
+    const WALL_MS: u64 = 1_700_000_000_000;
 
     /// Returns a batch with valid fields up to the last offset delta, and the same number of bytes after it.
     fn batch(base: u64, records: u32) -> Vec<u8> {
@@ -274,5 +300,39 @@ mod tests {
         assert_eq!(end(&disk, walked).0, 10);
         file.write_at(&batch(10, 1), position).unwrap();
         assert_eq!(end(&disk, walked).0, 11);
+    }
+
+    /// Returns a disk whose log had ten records of 3,000 bytes in one segment, and was then trimmed to `start`.
+    fn trimmed_log(start: u64) -> MemoryDisk {
+        let disk = MemoryDisk::new(MemoryDiskSettings::plain(256 << 20));
+        let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(1), VolumeId([2; 16]));
+        let now = Duration::from_secs(1);
+        let (mut volume, _) = Driver::open(Arc::new(disk.clone()), settings, now, WALL_MS).unwrap();
+        volume.create_partition(PARTITION, LogSettings::default(), now).unwrap();
+        for _ in 0..10 {
+            let mut builder = BatchBuilder::new(Compression::None);
+            builder.push(&NewRecord { value: Some(&[1; 3000]), ..NewRecord::default() }).unwrap();
+            let batch = builder.build().unwrap();
+            let appended = volume.append_as_leader(&PARTITION, batch, LeaderEpoch(1), now, WALL_MS).unwrap();
+            volume.set_high_watermark(&PARTITION, appended.log_end);
+        }
+        volume.trim_head(&PARTITION, Offset::new(start).unwrap()).unwrap();
+        for second in 2..6 {
+            volume.tick(Duration::from_secs(second), WALL_MS, &ReplicaGuards::default());
+        }
+        disk
+    }
+
+    #[test]
+    fn records_behind_the_hole_of_a_trim_count_while_they_are_there() {
+        let disk = trimmed_log(8);
+        let path = format!("partitions/{PARTITION}/00000000000000000000.log");
+        assert!(begins_with_hole(&disk, &path));
+        let mut truth = Truth::default();
+        truth.add_disk(Node::Spu(1), disk.clone());
+        assert_eq!(truth.log_end(SpuId(1), PARTITION).get(), 10);
+        let file = disk.open(&path, OpenMode::Write).unwrap();
+        file.set_len(file.len().unwrap() - 1).unwrap();
+        assert_eq!(truth.log_end(SpuId(1), PARTITION).get(), 9);
     }
 }
