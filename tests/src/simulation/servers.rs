@@ -147,7 +147,7 @@ pub(super) async fn run(node: Node, seed: u64, disk: MemoryDisk, told: Shared) -
 
 /// Returns the session settings of the controllers. The disks are small, so only runs with a consumer group
 /// create the internal topic early.
-fn session(told: &Shared) -> SessionSettings {
+pub(super) fn session(told: &Shared) -> SessionSettings {
     let told = told.borrow();
     let offsets_topic_early = told.plan.grouped
         || told.plan.transacted != Transacted::No

@@ -193,7 +193,7 @@ const KEYS: &[Key] = &[
         "relief_after",
         Kind::Span,
         "1s",
-        "How long a volume must be short of space, or racks or volumes be used badly, before replicas move; a partition that takes no records waits at most 3 s",
+        "How long a volume must be short of space, or racks or volumes be used badly, before replicas move; a partition that read-only volumes stop waits at most 3 s",
     ),
     key("rebuild_after", Kind::Span, "1s", "How long a storage node must be offline, or a volume failed, before its replicas are copied anew elsewhere"),
     key("move_bytes_per_second", Kind::Size, "0: no limit", "Rate at which one storage node copies replicas for automatic moves"),

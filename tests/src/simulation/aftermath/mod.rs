@@ -4,7 +4,7 @@
 //!
 //! 1. Within [`PROGRESS_MAX`], each partition takes a record if enough nodes [truly have room](oracle), whether they hold it
 //!    or not. For a flooded topic without a limit, only the nodes that hold it count. Each replica on such a node is in sync,
-//!    unless the node has stopped it with another flood.
+//!    unless the node has stopped it with another flood. A topic that a volume refuses waits for `relief_after` first.
 //! 2. If partitions still refuse records, an operator may add a node or volumes. The first check then applies again.
 //! 3. The planner comes to rest, and no topic was stopped unless it was flooded.
 //! 4. If another partition refuses records or serves none, health must name it. An operator follows the advice, which deletes
@@ -27,8 +27,7 @@ use plimsoll_advice::loss::loss;
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_client::{Acks, Record, StartAt, TransactionalProducer};
 use plimsoll_history::{Trouble, Victim};
-use plimsoll_proto::v1::AlterTopicRequest;
-use plimsoll_proto::v1::SpuState;
+use plimsoll_proto::v1::{AlterTopicRequest, DiskLevel, SpuState};
 use plimsoll_storage::fs::memory::MemoryDisk;
 
 use self::events::Events;
@@ -40,7 +39,7 @@ use super::faults::{Fault, Node};
 use super::features::Feature;
 use super::growth;
 use super::observer::{MIN_IN_SYNC, Observer, Problem};
-use super::servers::disk_bytes;
+use super::servers::{disk_bytes, session};
 use super::witness;
 
 /// Longest time until a partition with room takes records. The time in which a volume is held back comes on top.
@@ -240,12 +239,40 @@ impl Aftermath<'_> {
         let (mut refusing, mut until) = (all.clone(), self.now() + PROGRESS_MAX);
         loop {
             refusing = self.probe(refusing).await;
-            let stuck = all.iter().find_map(|target| self.objection(target, refusing.contains(target)));
-            let Some(stuck) = stuck else { return Ok(refusing) };
-            if self.is_over(&mut until) {
+            let objection = |target| {
+                let objection = self.objection(target, refusing.contains(target))?;
+                Some((self.wait_for_relief(target), objection))
+            };
+            let stuck = all.iter().filter_map(objection).min_by_key(|(wait, _)| *wait);
+            let Some((wait, stuck)) = stuck else { return Ok(refusing) };
+            if self.is_over(&mut until) && self.now() > until + wait {
                 return Err(format!("{stuck}; {:?}; {}", self.oracle, self.describe().await).into());
             }
         }
+    }
+
+    /// Time before a move is owed to this partition. It is 0, unless the partition lacks a replica only because a volume without
+    /// room refuses its topic. That is no outage for the planner (`docs/design/placement.md#every-step-is-progress`).
+    fn wait_for_relief(&self, Target { topic, index }: &Target) -> Duration {
+        let Ok((_, info)) = self.observer.partition_of(topic, *index) else { return Duration::ZERO };
+        let holders = info.replicas.iter().map(|replica| replica.spu_id);
+        let (with_room, short): (Vec<u32>, Vec<u32>) = holders
+            .filter(|node| self.is_writable(*node))
+            .partition(|node| self.oracle.has_room(*node, false));
+        let is_refused = short.iter().any(|node| self.has_stopped(*node, topic));
+        if is_refused && with_room.len() < MIN_IN_SYNC && with_room.len() + short.len() >= MIN_IN_SYNC {
+            session(&self.observer.told).moves.relief_after
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// True if the node runs, and none of its volumes is read-only.
+    fn is_writable(&self, node: u32) -> bool {
+        let told = self.observer.told.borrow();
+        let handle = u8::try_from(node).ok().and_then(|node| told.machines.nodes.get(&Node::Spu(node)));
+        let mut volumes = handle.into_iter().flat_map(|handle| handle.volume_facts());
+        !self.oracle.dead.contains(&node) && volumes.all(|facts| facts.level() != DiskLevel::ReadOnly)
     }
 
     fn targets(&self) -> BTreeSet<Target> {
