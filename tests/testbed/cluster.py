@@ -168,9 +168,9 @@ class Cluster:
             env=self.environment,
         )
         if done.returncode:
-            raise RuntimeError(
-                f"plimsoll {' '.join(args)[:200]} ended with {done.returncode}: {done.stderr.strip()[-2000:]}"
-            )
+            # A check that fails may give its reason only in its document.
+            said = (done.stderr.strip() or done.stdout.strip())[-2000:]
+            raise RuntimeError(f"plimsoll {' '.join(args)[:200]} ended with {done.returncode}: {said}")
         return done.stdout
 
     def reorder(self, topic: str, index: int, replicas: list[int]) -> None:

@@ -75,6 +75,14 @@ def an_emptied_partition_keeps_its_end_and_its_commit(it: Move) -> None:
     it.refuses("verify", "ended with 1")
 
 
+def a_later_run_brings_a_commit_that_came_without_records(it: Move) -> None:
+    it.begin(5)
+    it.copy_once()
+    it.source.commit(it.topic, 3)
+    it.copy_once()
+    expect(it.here.committed(it.topic), {(it.topic, 0): 3})
+
+
 def on_full_disks_an_alert_comes_before_the_loss(shared: Move) -> None:
     with shared.elsewhere() as it:
         it.begin(10, {"retention.bytes": str(1000 * MIB)})
@@ -241,6 +249,7 @@ CASES = [
     only_an_open_transaction_blocks_and_no_producer_collides,
     holes_stay_and_a_fetch_begins_in_one,
     an_emptied_partition_keeps_its_end_and_its_commit,
+    a_later_run_brings_a_commit_that_came_without_records,
     a_missed_tombstone_stops_the_partition,
     a_topic_that_is_made_again_stops,
     the_start_follows_while_our_leader_changes,

@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import json
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -92,16 +93,24 @@ class Move:
         return any(it["code"] == "MIRROR_BEHIND" and it["state"] != "resolved" for it in alerts)
 
     def await_copy(self) -> None:
-        """Waits as long as the copy makes progress, so that a slow machine is no failure."""
-        copied = None
+        """Waits until the copy has all records and commits from before this call.
+
+        It waits as long as the copy makes progress, so that a slow machine is no failure.
+        """
+        began, copied = time.monotonic(), None
 
         def has_moved() -> bool:
             ends = self.here.ends(self.topic)
             return ends != copied or ends == self.source.ends(self.topic)
 
+        def is_complete() -> bool:
+            waited_ms = (time.monotonic() - began) * 1000
+            age_ms = self.status()["complete_age_ms"]
+            return age_ms is not None and age_ms < waited_ms
+
         while (copied := self.here.ends(self.topic)) != self.source.ends(self.topic):
             until("progress of the copy", has_moved)
-        until("a whole round", lambda: self.status()["complete_age_ms"] is not None)
+        until("a round that began after this call", is_complete)
 
     def copy_once(self, *flags: str) -> None:
         with self.running(*flags):
