@@ -27,7 +27,7 @@ use plimsoll_advice::loss::loss;
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_client::{Acks, Record, StartAt, TransactionalProducer};
 use plimsoll_history::{Trouble, Victim};
-use plimsoll_proto::v1::{AlterTopicRequest, DiskLevel, SpuState};
+use plimsoll_proto::v1::{AlterTopicRequest, DiskLevel, SpuState, VolumeFacts};
 use plimsoll_storage::fs::memory::MemoryDisk;
 
 use self::events::Events;
@@ -269,10 +269,15 @@ impl Aftermath<'_> {
 
     /// True if the node runs, and none of its volumes is read-only.
     fn is_writable(&self, node: u32) -> bool {
+        let is_read_only = self.volumes_of(node).iter().any(|facts| facts.level() == DiskLevel::ReadOnly);
+        !self.oracle.dead.contains(&node) && !is_read_only
+    }
+
+    /// The facts that the node reports about its volumes.
+    fn volumes_of(&self, node: u32) -> Vec<VolumeFacts> {
         let told = self.observer.told.borrow();
         let handle = u8::try_from(node).ok().and_then(|node| told.machines.nodes.get(&Node::Spu(node)));
-        let mut volumes = handle.into_iter().flat_map(|handle| handle.volume_facts());
-        !self.oracle.dead.contains(&node) && volumes.all(|facts| facts.level() != DiskLevel::ReadOnly)
+        handle.map(|handle| handle.volume_facts()).unwrap_or_default()
     }
 
     fn targets(&self) -> BTreeSet<Target> {
@@ -363,9 +368,7 @@ impl Aftermath<'_> {
     /// True if the node is full, and the quarter of its last room that a flood leaves has less than one new segment for each log.
     fn is_crowded(&self, node: u32) -> bool {
         const NEW_SEGMENT_BYTES: u64 = 12 << 10;
-        let told = self.observer.told.borrow();
-        let handle = u8::try_from(node).ok().and_then(|node| told.machines.nodes.get(&Node::Spu(node)));
-        handle.into_iter().flat_map(|handle| handle.volume_facts()).any(|facts| {
+        self.volumes_of(node).iter().any(|facts| {
             let left = facts.throttle_enter_bytes.saturating_sub(facts.read_only_enter_bytes) / 4;
             facts.free_bytes <= facts.read_only_enter_bytes
                 && left < u64::from(facts.replicas) * NEW_SEGMENT_BYTES
@@ -373,11 +376,8 @@ impl Aftermath<'_> {
     }
 
     fn has_stopped(&self, node: u32, topic: &str) -> bool {
-        let told = self.observer.told.borrow();
-        let Ok(node) = u8::try_from(node) else { return false };
-        let Some(handle) = told.machines.nodes.get(&Node::Spu(node)) else { return false };
         let Some(topic_id) = self.observer.client.topic_id(topic) else { return false };
-        let mut stopped = handle.volume_facts().into_iter().flat_map(|volume| volume.runaways);
+        let mut stopped = self.volumes_of(node).into_iter().flat_map(|volume| volume.runaways);
         stopped.any(|runaway| runaway.topic_id == topic_id.to_bytes())
     }
 
