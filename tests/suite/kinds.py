@@ -82,7 +82,7 @@ def job_of(test: Test, kind: Kind) -> Job:
     if test.binary.name in CHAOS.binaries:
         # These judge a whole cluster by the clock.
         slots = ALONE
-    elif test.binary.name in SIMULATION.binaries:
+    elif test.binary.name in SIMULATION.binaries or (kind == LONG and test.binary.name in LIBRARIES):
         # These compute all the time.
         slots = SLOTS_PER_CORE
     command = [str(test.binary.file), "--exact", test.name, "--nocapture"]
