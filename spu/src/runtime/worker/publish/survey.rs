@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ const OPEN_MS_MIN: u64 = 10_000;
 /// The surveys of one volume.
 #[derive(Debug, Default)]
 pub(crate) struct Surveyor {
-    at: Option<Duration>,
+    /// From the beginning to the end of the last survey.
+    ran: Option<Range<Duration>>,
     last: Arc<Survey>,
     /// Partitions of the offsets topic that this volume led at the last survey.
     offsets_led: BTreeSet<PartitionId>,
@@ -49,18 +51,22 @@ impl Surveyor {
         accounts: &mut RoomAccounts,
         now: Duration,
     ) -> Arc<Survey> {
-        let since = self.at.map(|at| now.saturating_sub(at));
-        if since.is_none_or(|since| since >= pause_between_walks(logs.replicas().len() * WALKS, PAUSE)) {
-            self.at = Some(now);
+        if self.is_due(logs.replicas().len(), now) {
+            let since = self.ran.as_ref().map_or(Duration::ZERO, |ran| now.saturating_sub(ran.start));
             self.learn_commits(logs);
             find_oldest(logs);
-            let Outlook { forecast, grower, growth } =
-                self.forecasting.look(logs, accounts, since.unwrap_or_default());
-            let survey = look(logs, now, since.unwrap_or_default());
+            let Outlook { forecast, grower, growth } = self.forecasting.look(logs, accounts, since);
+            let survey = look(logs, now, since);
             let (groups, at_risk) = self.lags.survey(logs, now, READING_MAX);
             self.last = Arc::new(Survey { forecast, grower, growth, groups, at_risk, ..survey });
+            self.ran = Some(now..logs.now());
         }
         self.last.clone()
+    }
+
+    /// The pause begins when a survey ends. Otherwise slow surveys would leave no time for requests.
+    fn is_due(&self, logs: usize, now: Duration) -> bool {
+        self.ran.as_ref().is_none_or(|ran| now >= ran.end + pause_between_walks(logs * WALKS, PAUSE))
     }
 
     /// The bytes of each log that pressure may trim or evict, as of the latest survey.
@@ -178,4 +184,16 @@ pub(crate) fn find_oldest_of(local: &mut LocalLog<'_>) {
     }
     let ms = timestamp_at(local.volume_mut(), &partition, log.log_start);
     local.replica_mut().tracked.found_oldest(log.log_start, ms);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_survey_that_takes_longer_than_its_pause_is_followed_by_a_whole_pause() {
+        let surveyor = Surveyor { ran: Some(Duration::ZERO..Duration::from_secs(8)), ..Surveyor::default() };
+        let is_due = |at_s| surveyor.is_due(50, Duration::from_secs(at_s));
+        assert_eq!([8, 12, 13].map(is_due), [false, false, true]);
+    }
 }
