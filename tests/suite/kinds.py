@@ -82,8 +82,8 @@ def job_of(test: Test, kind: Kind) -> Job:
     if test.binary.name in CHAOS.binaries:
         # These judge a whole cluster by the clock.
         slots = ALONE
-    elif test.binary.name in SIMULATION.binaries or (kind == LONG and test.binary.name in LIBRARIES):
-        # These compute all the time.
+    elif test.binary.name in SIMULATION.binaries or kind == LONG:
+        # Many of these compute all the time.
         slots = SLOTS_PER_CORE
     command = [str(test.binary.file), "--exact", test.name, "--nocapture"]
     return Job(str(test), command, count_rust_test, test.binary.folder, slots=slots, limit_s=kind.limit_s)

@@ -42,9 +42,10 @@ class KindTest(unittest.TestCase):
         lost = rust_test("controller", "notify::tests::long_proof::waits")
         self.assertEqual(proofs.objections([lost])[0], f"no proof runs {lost}")
 
-    def test_a_long_test_gets_a_whole_core_unless_it_waits_for_servers(self) -> None:
-        for binary, slots in (("controller", machine.SLOTS_PER_CORE), ("tests/servers", 1)):
-            self.assertEqual(kinds.job_of(rust_test(binary, "long::agrees"), kinds.LONG).slots, slots)
+    def test_a_long_test_gets_a_whole_core(self) -> None:
+        for binary in ("controller", "tests/servers"):
+            job = kinds.job_of(rust_test(binary, "long::agrees"), kinds.LONG)
+            self.assertEqual(job.slots, machine.SLOTS_PER_CORE)
 
     def test_slots_follow_the_scarcer_of_cores_and_memory(self) -> None:
         gib = 1 << 30
