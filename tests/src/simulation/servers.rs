@@ -26,6 +26,8 @@ use super::network;
 use super::told::Shared;
 use super::transactions::Transacted;
 
+/// The default reserve of a volume as small as the simulated ones.
+pub(super) const RESERVE_BYTES: u64 = 2 << 20;
 /// Simulated wall time at the start of every run: 2026-01-01.
 pub(super) const EPOCH_MS: u64 = 1_767_225_600_000;
 const DISK_BYTES: u64 = 64 << 20;

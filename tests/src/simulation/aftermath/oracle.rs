@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::MIB;
+use crate::simulation::servers::RESERVE_BYTES;
 
-/// A node has room while a quarter of its disk and this much more would be free. That is above every mark.
-const RESERVE_BYTES: u64 = 2 * MIB;
-
-/// Size of a disk that has `used_bytes`, and room for `spare_bytes` more.
+/// Size of a disk that has `used_bytes`, and room for `spare_bytes` more. A node has room while a quarter of its disk and the reserve
+/// would be free. That is above every mark.
 pub(super) fn capacity_bytes(used_bytes: u64, spare_bytes: u64) -> u64 {
     ((used_bytes + spare_bytes + RESERVE_BYTES) / 3 * 4).next_multiple_of(MIB)
 }

@@ -10,12 +10,11 @@ use plimsoll_storage::fs::memory::MemoryDisk;
 
 use crate::simulation::faults::{Fault, Node};
 use crate::simulation::features::Feature;
+use crate::simulation::servers::RESERVE_BYTES;
 use crate::simulation::told::{Phase, RunFacts};
 
-/// The disk of a node is short of room below this part of its size, at which the level reclaim ends.
-const SHORT_PART: u64 = 5;
-/// The same for controllers, for disks that are so small that a few records fill them, and for disks with copy on write. Those
-/// reserve nothing, so their marks are higher by a twentieth.
+/// These are short of room below this part of their size: the disks of controllers, disks that are so small that a few records
+/// fill them, and disks with copy on write. Those reserve nothing, so their marks are higher by a twentieth.
 const SHORT_PART_OF_SMALL: u64 = 4;
 
 /// Each present trouble, with its storage node if it has one.
@@ -60,15 +59,24 @@ fn short_of_room(told: &RunFacts) -> impl Iterator<Item = (Trouble, Option<u32>)
     let disks = told.truth.disks().iter().chain(&told.machines.second_disks);
     let are_small = told.witness.lasting.contains(&Trouble::SmallDisks);
     let is_early = are_small || told.plan.copy_on_write;
-    let part =
-        move |node: Node| if is_early || spu(node).is_none() { SHORT_PART_OF_SMALL } else { SHORT_PART };
+    let short_bytes = move |node: Node, capacity: u64| match spu(node) {
+        None => capacity / SHORT_PART_OF_SMALL,
+        Some(_) if is_early => reclaim_end_bytes(capacity).max(capacity / SHORT_PART_OF_SMALL),
+        Some(_) => reclaim_end_bytes(capacity),
+    };
     let short = disks
-        .filter(move |(node, disk)| disk.available_bytes() < capacity_bytes(disk) / part(**node))
+        .filter(move |(node, disk)| disk.available_bytes() < short_bytes(**node, capacity_bytes(disk)))
         .map(|(node, _)| node);
     // A volume that was full too often refuses records for a while, although it has room.
     let nodes = told.machines.nodes.iter();
     let held = nodes.filter(|(_, handle)| handle.volume_facts().iter().any(|facts| facts.hold_ms > 0));
     short.chain(held.map(|(node, _)| node)).map(|node| (Trouble::Room, spu(*node)))
+}
+
+/// The free space at which the level reclaim ends: 20 % of the disk. If the reserve exceeds the read-only mark of 5 %, all marks rise
+/// by the difference.
+fn reclaim_end_bytes(capacity_bytes: u64) -> u64 {
+    capacity_bytes / 5 + RESERVE_BYTES.saturating_sub(capacity_bytes / 20)
 }
 
 pub(super) fn capacity_bytes(disk: &MemoryDisk) -> u64 {
@@ -90,4 +98,15 @@ fn lacks_copies(told: &RunFacts) -> bool {
 
 fn spu(node: Node) -> Option<u32> {
     if let Node::Spu(number) = node { Some(number.into()) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_raises_the_marks_only_on_a_small_disk() {
+        let end_kib = |capacity_mib: u64| reclaim_end_bytes(capacity_mib << 20) >> 10;
+        assert_eq!([10, 40, 80].map(end_kib), [3584, 8192, 16_384]);
+    }
 }
