@@ -23,7 +23,7 @@ pub(super) enum Bar {
     DeletedButOpen,
     /// Disk space that these files use.
     DeletedButOpenBytes,
-    /// Increase in open files since the start.
+    /// Increase in open files since the start, without the sealed segments in the node's cache.
     OpenFiles,
     /// Increase in sockets and other descriptors since the start.
     OtherDescriptors,
@@ -78,7 +78,7 @@ impl Bar {
             Self::RefusalP99 => 50,
             Self::RefusedWhileWaiting | Self::LevelChanges => 20,
             Self::DeletedButOpen | Self::DeletedButOpenBytes | Self::Liveness => 0,
-            // New segments and other clients open some files during a scenario.
+            // New replicas and other clients open some files during a scenario.
             Self::OpenFiles | Self::OtherDescriptors => 32,
             Self::Unaffected => 10,
         }

@@ -43,7 +43,6 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             (Bar::Reroute, "no disk fills"),
             (Bar::Recover, "no disk fills"),
             (Bar::LogLines, "no disk fills, so there is no episode"),
-            (Bar::OpenFiles, "it makes some sixty segments"),
             EVERY_PARTITION,
         ]),
     ]

@@ -4,6 +4,7 @@ mod cases;
 mod conclude;
 mod figures;
 mod healed;
+mod open_files;
 mod waits;
 mod witnessed;
 mod workloads;
@@ -70,7 +71,7 @@ pub struct Run {
     /// True if every replica has lost batches. A leader may then be unable to tell whether it has a batch that was in flight.
     pub(super) has_damaged_all_copies: bool,
     /// Open files of each node at the start.
-    open_before: BTreeMap<u32, figures::OpenFiles>,
+    open_before: BTreeMap<u32, open_files::OpenFiles>,
     /// Durations of the refusals that a probe got.
     probed: Vec<Duration>,
     /// Each node that was started again, and when.

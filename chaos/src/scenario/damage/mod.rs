@@ -76,15 +76,12 @@ const LARGE_BYTES: u64 = 256 << 20;
 /// Time limit until everything is read, and until every copy is complete again.
 const HEAL_MAX: Duration = Duration::from_secs(30);
 
-const ALL_READ: (Bar, &str) = (Bar::OpenFiles, "everything is read again, so more segments are open");
-
 const AT_REST: super::Without = &[
     (Bar::Detect, "no disk fills"),
     (Bar::Reroute, "no disk fills"),
     (Bar::Recover, "no disk fills"),
     (Bar::LogLines, "no disk fills, so there is no episode"),
     EVERY_PARTITION,
-    ALL_READ,
 ];
 
 const WHILE_FULL: super::Without = &[
@@ -92,7 +89,6 @@ const WHILE_FULL: super::Without = &[
     NO_REROUTE,
     (Bar::LogLines, "a start ends the episode"),
     EVERY_PARTITION,
-    ALL_READ,
 ];
 
 pub(super) fn scenarios() -> Vec<Scenario> {

@@ -1,6 +1,5 @@
 //! Figures that every run has.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use plimsoll_proto::locks::IgnorePoison as _;
@@ -9,6 +8,7 @@ use plimsoll_proto::v1::Reason;
 
 use super::super::bars::Bar;
 use super::Run;
+use super::open_files::OpenFiles;
 use crate::workload::{Log, Refused};
 
 /// The first seconds of a producer's wait do not count, because earlier requests are refused and leaders still
@@ -94,27 +94,8 @@ impl Run {
         self.figure("held_recoveries", Some(held), None);
     }
 
-    /// Counts the open files of a node.
-    pub(in crate::scenario) fn open_of(&mut self, spu: u32) -> OpenFiles {
-        /// Unit of `st_blocks` (stat(2)).
-        const BLOCK_BYTES: u64 = 512;
-        let mut open = OpenFiles::default();
-        let Some(pid) = self.cluster.spu(spu).pid() else { return open };
-        for entry in std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
-            let Ok(target) = std::fs::read_link(entry.path()) else { continue };
-            if !target.is_absolute() || target.starts_with("/dev") {
-                open.others += 1;
-                continue;
-            }
-            open.files += 1;
-            if target.to_string_lossy().ends_with(" (deleted)") {
-                open.deleted += 1;
-                // Use the descriptor, because another file may have the path now.
-                let found = std::fs::metadata(entry.path());
-                open.deleted_bytes += found.map_or(0, |found| found.blocks() * BLOCK_BYTES);
-            }
-        }
-        open
+    fn open_of(&mut self, spu: u32) -> OpenFiles {
+        self.cluster.spu(spu).pid().map(OpenFiles::of_process).unwrap_or_default()
     }
 
     async fn take_events(&mut self) -> anyhow::Result<()> {
@@ -157,18 +138,6 @@ fn changes_told(line: &str) -> Option<(&str, u64)> {
     let value = |name: &str| line.split_whitespace().find_map(|word| word.strip_prefix(name));
     let changes = value("changes=")?.parse::<u64>().ok()?;
     line.contains("disk level changed").then_some((value("volume=")?, changes.min(MANY)))
-}
-
-/// Open files of a process.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::scenario) struct OpenFiles {
-    /// Number of regular files and directories.
-    files: u64,
-    /// Number of these that are deleted, and the disk space that they use.
-    deleted: u64,
-    deleted_bytes: u64,
-    /// Number of sockets and other descriptors.
-    others: u64,
 }
 
 /// Number of refusals that one producer got while it waited, and the length of its waits, over all partitions.
