@@ -29,7 +29,8 @@ impl OpenFiles {
     }
 
     fn count(descriptors: impl Iterator<Item = Descriptor>) -> Self {
-        let (mut open, mut cached) = (Self::default(), BTreeSet::new());
+        let mut open = Self::default();
+        let mut cached = BTreeSet::new();
         for Descriptor { target, is_read_only, disk_bytes } in descriptors {
             if !target.is_absolute() || target.starts_with("/dev") {
                 open.others += 1;
